@@ -7,7 +7,7 @@ mod runner;
 
 use std::time::Instant;
 
-use fence_runtime::{Admin, admin::Selector, migrate};
+use fence_runtime::{admin::Selector, migrate};
 use fence_tests::servers::{MariaDb, MySqlDb, PostgresDb, SqliteDb, TestDb};
 use runner::resident_bytes;
 use sqlx::Database;
@@ -45,12 +45,13 @@ async fn measure<D: TestDb>(name: &str, db: D) {
     db.sql("CREATE TABLE baseline AS SELECT * FROM fenced_job_state").await;
     let copy = started.elapsed();
 
-    let steps = migrate::steps::<D::Db>(None, "").unwrap();
-    db.sql(&steps.iter().find(|step| step.version == 8).unwrap().sql).await;
-    let admin = Admin::builder(db.pool().clone()).build().await.unwrap();
-    let (started, mut memory) = (Instant::now(), 0);
-    admin.import(|_| memory = memory.max(resident_bytes())).await.unwrap();
+    for step in migrate::steps::<D::Db>(None, "").unwrap() {
+        db.sql(step.sql).await;
+    }
+    let started = Instant::now();
+    let admin = fence_tests::builder(db.pool().clone()).build().await.unwrap().admin();
     let import = started.elapsed();
+    let memory = resident_bytes();
     let imported = "SELECT count(*) FROM fenced_job_schedules WHERE lease_name LIKE 'tenant:%'";
     assert_eq!(db.int(format!("{imported} AND state = 'active'")).await, SCHEDULES as i64);
 

@@ -53,7 +53,8 @@ impl<DB: Backend> AdminBuilder<DB> {
         self
     }
 
-    /// Connects and finds the tables where [`FenceBuilder::build`] would. It creates no table.
+    /// Connects, finds the tables where [`FenceBuilder::build`] would, and checks that they are
+    /// migrated and readable. It creates no table.
     ///
     /// # Errors
     /// As for [`Admin`].

@@ -151,8 +151,9 @@ impl<DB: Backend> Fence<DB> {
 
     async fn record(&self, lease: &LeaseName, kind: HistoryOutcome, reason: &str) {
         let admin = self.admin();
-        let recorded = admin.record(admin.retention().is_some(), admin.action(lease, kind, reason));
-        if let Err(error) = recorded.await {
+        if admin.retention().is_some()
+            && let Err(error) = admin.record(admin.action(lease, kind, reason)).await
+        {
             warn!(target: TARGET, %lease, %error, "action is missing from the history");
         }
     }

@@ -4,8 +4,9 @@ use crate::error::{Error, ErrorKind};
 
 /// What to do when a table or a function is missing. The builder does not repeat a migration whose
 /// table was dropped after it.
-pub(super) const MIGRATE: &str = "run the migrations (call `.migrate()` on the builder; if they \
-    have run before, apply the SQL from `fence_runtime::migrate::steps`)";
+pub(super) const MIGRATE: &str = "run `fence migrate`, or call `.migrate()` on the builder. If the \
+    migrations have run before, apply the SQL from `fence migrate --print` or \
+    `fence_runtime::migrate::steps`";
 
 /// A column as it must be.
 pub(super) struct Column {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
+use super::{Row, Sql};
 use crate::error::{Error, ErrorKind};
 
 /// Where the tables are.
@@ -14,8 +15,6 @@ pub struct Tables {
     /// Distinguishes these tables from those of another fence in the database.
     pub(super) digest: String,
     pub(crate) topology: super::distribution::Topology,
-    /// `build` has found that this login can use the table of migration 11.
-    pub(crate) has_period_readers: bool,
     pub(super) templates: super::named::Templates,
     /// This login can call the optional routines.
     pub(super) has_routines: Arc<AtomicBool>,
@@ -126,6 +125,15 @@ impl Tables {
 
     pub(crate) fn prefix(&self) -> &str {
         &self.prefix
+    }
+
+    /// The values of the column `name` that begin with the table prefix, without that prefix.
+    pub(super) fn without_prefix<P: Sql>(&self, rows: &[Row<P>]) -> sqlx::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for row in rows {
+            names.extend(row.text("name")?.strip_prefix(self.parts().1).map(str::to_owned));
+        }
+        Ok(names)
     }
 
     /// Whether a name without a schema is that of one of fence's tables.

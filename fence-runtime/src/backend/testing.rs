@@ -39,10 +39,8 @@ pub(crate) async fn delete_completions<P: Sql>(
     conn: &mut Conn<P>,
     tables: &Tables,
     since: &Identity,
-    has_steps: bool,
 ) -> sqlx::Result<()> {
-    if has_steps {
-        fetch::<P>(conn, &REOPEN_STEPS.inline::<P>(tables, &since.values())).await?;
-    }
+    // A successor that has given the work up has left its steps.
+    fetch::<P>(conn, &REOPEN_STEPS.inline::<P>(tables, &since.values())).await?;
     fetch::<P>(conn, &REOPEN_WORK.inline::<P>(tables, &since.values())).await.map(drop)
 }

@@ -196,12 +196,11 @@ impl Dashboard {
         })
     }
 
-    /// The inner error is a missing table or privilege, which leaves the rest of a page valid.
     async fn history(
         &self,
         link: &Link,
         mut query: HistoryQuery,
-    ) -> Result<Result<BoundedHistory, Error>, Failure> {
+    ) -> Result<BoundedHistory, Failure> {
         if link.history == Some(Entries::Failures) {
             query = query.outcomes(HistoryOutcome::FAILURES);
         }
@@ -212,10 +211,7 @@ impl Dashboard {
         if let Some(cursor) = &link.after {
             query = query.after(cursor);
         }
-        match self.source.history(&query).await {
-            Err(error) if error.kind() != ErrorKind::Schema => Err(error.into()),
-            history => Ok(history),
-        }
+        Ok(self.source.history(&query).await?)
     }
 }
 

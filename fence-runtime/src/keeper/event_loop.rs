@@ -14,7 +14,7 @@ use tracing::{debug, trace, warn};
 use super::{
     Command, Ending,
     backoff::Backoff,
-    release::{Release, find_missing_rows, note_denial},
+    release::{Release, find_missing_rows},
     replacement::Replacement,
     roster::{Roster, count_failure},
     task::{Conn, Done, Running, Started, Task},
@@ -321,8 +321,7 @@ impl<DB: Backend> EventLoop<DB> {
         let tables = self.tables.clone();
         let query = async move {
             let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
-            let released = leases::release::<DB::Protocol>(link, &ended).await;
-            let mut released = released.inspect_err(|error| note_denial::<DB>(&ended, error))?;
+            let mut released = leases::release::<DB::Protocol>(link, &ended).await?;
             find_missing_rows(link, expected_rows, &mut released).await?;
             Ok((conn, released))
         };

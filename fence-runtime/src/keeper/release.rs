@@ -1,11 +1,11 @@
 //! A lease that the keeper has yet to release.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::time::Duration;
 
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
-    backend::{Backend, Claim, Identity, Leases, Link, Renewal, leases::Released, optional},
+    backend::{Claim, Identity, Leases, Link, Renewal, leases::Released},
     limits::MIN_TTL,
     model::{
         lease::FenceToken,
@@ -96,22 +96,4 @@ pub(super) async fn find_missing_rows<P: Leases>(
         }
     }
     Ok(())
-}
-
-/// Decides after a failed release whether its retry leaves out the work rows. That loses a job's
-/// decision to give up or postpone, so it is the last resort.
-pub(super) fn note_denial<DB: Backend>(batch: &[(Claim, Option<RunEnd>)], error: &sqlx::Error) {
-    // No release works without the lease table.
-    let names_lease_table = error.to_string().contains("fenced_job_leases");
-    if names_lease_table || !optional::is_unusable::<DB::Protocol>(error) {
-        return;
-    }
-    let attempts = batch.iter().filter_map(|(claim, _)| claim.attempt.as_ref());
-    // The first denial may concern a role that the service has replaced. It closes the connection,
-    // so a second one concerns the current role.
-    let is_repeated = attempts.clone().any(|attempt| attempt.was_denied.load(Relaxed));
-    for attempt in attempts {
-        attempt.was_denied.store(true, Relaxed);
-        attempt.is_unwritable.store(is_repeated, Relaxed);
-    }
 }

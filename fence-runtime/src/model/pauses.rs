@@ -1,7 +1,7 @@
 //! The pauses of whole jobs, and of everything.
 //!
-//! Each is a paused row of the lease table, which no run acquires. So an acquire can check it on
-//! every format of the schema, with the privileges that it already has.
+//! Each is a paused row of the lease table, which no run acquires. So an acquire can check it in
+//! the table that it reads anyway.
 
 use std::collections::BTreeMap;
 

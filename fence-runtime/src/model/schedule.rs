@@ -253,7 +253,7 @@ impl fmt::Debug for Schedule {
     }
 }
 
-pub(super) fn check_every(period: Duration, offset: Duration) -> Result<(), Error> {
+fn check_every(period: Duration, offset: Duration) -> Result<(), Error> {
     let is_whole = |duration: Duration| duration.subsec_nanos() == 0;
     if !is_whole(period) || period.is_zero() || period > LONGEST_PERIOD {
         let message = format!("`every` ({period:?}) must be whole seconds, from 1 s to 365 days");

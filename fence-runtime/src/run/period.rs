@@ -9,10 +9,7 @@ use super::{prepared::Prepared, tracking::TARGET};
 use crate::{
     backend::{Backend, period_readers},
     plan::{attempt::RunInfo, rules::micros},
-    state::{
-        active_run::Run,
-        shared::{Advice, Shared},
-    },
+    state::{active_run::Run, shared::Shared},
 };
 
 /// How long after its period's end a job starts, unless it has the option `delay`.
@@ -46,17 +43,6 @@ pub(super) async fn note_reader<DB: Backend>(shared: &Shared<DB>, run: &Run) {
         return;
     };
     let (lease, job) = (&run.id.name, &run.info.job);
-    if !shared.tables.has_period_readers {
-        if shared.warns_of(Advice::StorePeriodReader, job) {
-            warn!(
-                target: TARGET, %lease, job = &**job,
-                "a helper of the job calls `ctx.period()`, which fence cannot store in \
-                 `fenced_job_period_readers`. Follow the hint of `fence doctor` and restart, or \
-                 call `ctx.period()` in the job's own body"
-            );
-        }
-        return;
-    }
     let failed = "could not store that the job reads its period; its next run tries again";
     let reader = (lease.clone(), schedule_id, run.makes_job_required());
     let stored = shared.run_query(failed, reader, |link, (lease, schedule_id, is_required)| {

@@ -169,8 +169,7 @@ impl<DB: Backend> LeaseQuery<'_, DB> {
                 Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
                     was_read_only = true
                 }
-                // Callers stop using a table after a denial, so retry once with the service's
-                // current role.
+                // The connection may have a role that the service has replaced.
                 Err(error) if !was_denied && self.may_concern_old_role(&error) => {
                     was_denied = true;
                     self.connections.discard_idle();

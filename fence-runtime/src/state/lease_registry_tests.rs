@@ -26,7 +26,7 @@ fn only_idle_computed_names_are_evicted() {
     assert!((NAMES_KEPT..=2 * NAMES_KEPT).contains(&kept), "{kept}");
 }
 
-fn checker() -> impl Fn(&'static str, Work) -> Result<bool, String> {
+fn checker() -> impl Fn(&'static str, Work) -> Result<(), String> {
     let (seen, lease) = (SeenLeases::default(), LeaseName::new("shared").unwrap());
     move |path, work| {
         seen.check_schedule(&lease, &work.policy(path).unwrap(), path).map_err(|e| e.to_string())
@@ -38,16 +38,22 @@ fn daily(hour: u64) -> Work {
 }
 
 #[test]
-fn a_definition_that_returns_is_a_second_job() {
-    for second in ["b::sync", "a::sync"] {
-        let check = checker();
-        assert_eq!(check("a::sync", daily(1)), Ok(true));
-        assert_eq!(check(second, daily(2)), Ok(true));
-        assert_eq!(check(second, daily(2)), Ok(true));
-        assert_eq!(check("a::sync", daily(1)), Ok(false));
-        assert_eq!(check(second, daily(2)), Ok(false));
-        assert!(check(second, daily(2).catch_up(1)).unwrap_err().contains("different `name`"));
-        assert_eq!(check(second, daily(2).catch_up(1).name("other")), Ok(true));
+fn a_path_that_returns_is_a_second_job() {
+    let check = checker();
+    assert_eq!(check("a::sync", daily(1)), Ok(()));
+    assert_eq!(check("b::sync", daily(2)), Ok(()));
+    assert_eq!(check("b::sync", daily(2)), Ok(()));
+    for (path, hour) in [("a::sync", 1), ("b::sync", 2)] {
+        assert!(check(path, daily(hour)).unwrap_err().contains("different `name`"));
+    }
+    assert_eq!(check("b::sync", daily(2).name("other")), Ok(()));
+}
+
+#[test]
+fn a_schedule_that_returns_is_an_edit() {
+    let check = checker();
+    for hour in [1, 2, 1, 2] {
+        assert_eq!(check("a::sync", daily(hour)), Ok(()));
     }
 }
 
@@ -62,10 +68,10 @@ fn cron_jobs_on_one_lease_need_distinct_keys() {
         ("0 2 29 2 *", "0 * * * SUN", false),
     ] {
         let check = checker();
-        assert_eq!(check("a", Work::cron(a, "UTC")), Ok(true));
+        assert_eq!(check("a", Work::cron(a, "UTC")), Ok(()));
         for _ in 0..2 {
             assert_eq!(check("b", Work::cron(b, "Asia/Tokyo")).is_ok(), is_allowed, "{a}, {b}");
-            assert_eq!(check("a", Work::cron(a, "UTC")), Ok(true));
+            assert_eq!(check("a", Work::cron(a, "UTC")), Ok(()));
         }
     }
 }
@@ -75,7 +81,7 @@ fn cron_jobs_on_one_lease_need_distinct_keys() {
 fn cron_jobs_can_change_and_swap_their_times() {
     let check = checker();
     let steps = [("a", 1), ("a", 2), ("a", 1), ("b", 2), ("a", 2), ("b", 1), ("a", 2)];
-    let allowed = steps
-        .map(|(job, hour)| check(job, Work::cron(format!("0 {hour} * * *"), "UTC")) == Ok(true));
+    let allowed =
+        steps.map(|(job, hour)| check(job, Work::cron(format!("0 {hour} * * *"), "UTC")) == Ok(()));
     assert_eq!(allowed, [true, true, true, true, false, true, true]);
 }

@@ -16,5 +16,4 @@ pub(crate) mod shared;
 pub(crate) mod step_path;
 pub(crate) mod stop_signal;
 pub(crate) mod ticket;
-pub(crate) mod work_tables;
 pub(crate) mod workers;

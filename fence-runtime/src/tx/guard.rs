@@ -27,7 +27,7 @@ use crate::{
         admission::{self, refused, rejected, why_refused},
         fenced::TxOptions,
         follow_up,
-        receipts::{Undecided, require_receipts, until_known},
+        receipts::{Undecided, until_known},
     },
 };
 
@@ -94,7 +94,7 @@ impl LentGuard {
         progress: Progress,
     ) -> Result<Self, Error> {
         let run = ticket.run().clone();
-        require_receipts(shared, &run.id).await?;
+        run.id.late.has_receipts.store(true, SeqCst);
         let opening = options.opening(run.lease.settings.ttl, shared.isolation, true);
         admission::admit(shared, &mut ticket, &opening).await?;
         if let Some(loss) = shared.seen.earlier_loss(&run) {

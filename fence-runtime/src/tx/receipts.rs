@@ -56,37 +56,6 @@ pub(crate) async fn look_up<DB: Backend>(
     End::unknown(why, None)
 }
 
-/// Precedes a transaction of another driver, whose commit fence can look up only by its receipt.
-#[cfg(feature = "postgres")]
-pub(super) async fn require_receipts<DB: Backend>(
-    shared: &Arc<Shared<DB>>,
-    id: &Identity,
-) -> Result<(), Error> {
-    if !shared.has_receipts.initialized() {
-        let verified =
-            shared.connections.connector.in_own_task(Box::pin(verify_once(shared.clone())));
-        verified.await.map_err(|error| id.named_in(error))?;
-    }
-    id.late.has_receipts.store(true, std::sync::atomic::Ordering::SeqCst);
-    Ok(())
-}
-
-#[cfg(feature = "postgres")]
-async fn verify_once<DB: Backend>(shared: Arc<Shared<DB>>) -> Result<(), Error> {
-    use crate::backend::Receipts;
-
-    let verify = || async {
-        let verified =
-            shared.run_query("the table of receipts could not be checked", (), |link, ()| {
-                Box::pin(
-                    async move { Ok(DB::Protocol::verify_receipts(link.conn, link.tables).await) },
-                )
-            });
-        verified.await?
-    };
-    shared.has_receipts.get_or_try_init(verify).await.copied()
-}
-
 /// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.
 pub(super) async fn spend<DB: Backend>(shared: &Shared<DB>, id: &Identity, tx_id: &str) {
     if id.late.spend_receipt(tx_id) >= SPENT_BATCH {

@@ -63,9 +63,9 @@ pub fn deploy(world: &mut World, first_format: u8, second_format: u8) {
     }
 }
 
-/// On the 19th, `second` runs jobs on the tables as `first` has created them.
+/// On the 19th, `second` joins `first`. Only the new release needs a migration for that.
 fn join(world: &mut World, first: &mut Service, second: &mut Service) {
-    second.call(Command::Start { migrate: false });
+    second.call(Command::Start { migrate: second.format == TREE });
     world.pass(DAY);
     world.work_off(second);
     world.work_off(first);
@@ -77,6 +77,10 @@ fn join(world: &mut World, first: &mut Service, second: &mut Service) {
 fn migrate_beside_a_run(world: &mut World, first: &mut Service, second: &mut Service) {
     world.pass(DAY);
     hold(world, first, "in-flight");
+    if second.format == TREE {
+        // Makes the migration of the previous day run again.
+        world.sql("DELETE FROM fenced_job_migrations WHERE version > 10");
+    }
     *second = world.start(second.format);
     world.work_off(second);
     assert_only_debited(world, "in-flight", &march(20), first.format);
@@ -294,7 +298,6 @@ fn assert_only_debited(world: &mut World, lease: &str, key: &str, format: u8) {
     assert_eq!(commits(world, lease, key), [format!("debit by {format}")], "{lease} {key}");
 }
 
-/// `.migrate()` only logs a warning if it skips an optional migration.
 #[track_caller]
 fn assert_migrated(world: &mut World, new: &mut Service) {
     let applied = world.count("fenced_job_migrations WHERE success");

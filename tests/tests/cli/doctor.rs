@@ -10,7 +10,7 @@ use fence_tests::{
 };
 use sqlx::{ConnectOptions, SqlitePool, sqlite::SqliteSynchronous};
 
-use crate::support::{Reader, fence, format_2};
+use crate::support::{Reader, fence};
 
 conformance! { on mysql, mariadb: broken_innodb_tables_and_a_limited_user }
 
@@ -26,7 +26,7 @@ async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
         user.name
     ))
     .await;
-    let shown = fence(&user.url, "doctor --receipts", 1);
+    let shown = fence(&user.url, "doctor", 1);
     user.remove(&db).await;
     shown.lacks("unknown").has(&[
         "engine MyISAM",
@@ -35,11 +35,8 @@ async fn broken_innodb_tables_and_a_limited_user(db: InnoDb) {
         "column ended_at",
         "latin1",
         "nullable",
-        "fenced_job_leases: run `GRANT",
-        "fenced_job_done: run `GRANT",
-        "fenced_job_receipts: run `GRANT",
-        "9 errors",
-        "To use history, run `GRANT SELECT, INSERT, UPDATE, DELETE",
+        "owner: GRANT SELECT, INSERT, UPDATE ON",
+        "7 errors",
         "max_user_connections leaves",
         "can need 15",
         "old_fenced_job_leases",
@@ -89,27 +86,22 @@ async fn broken_postgres_tables_and_a_limited_role() {
     db.sql(format!(
         "ALTER ROLE {role} CONNECTION LIMIT 8;
          ALTER DATABASE {database} CONNECTION LIMIT 9;
-         ALTER TABLE fenced_job_leases SET UNLOGGED, ENABLE ROW LEVEL SECURITY,
+         ALTER TABLE fenced_job_leases SET UNLOGGED,
              DROP COLUMN progress, ALTER ended_at TYPE timestamp,
              DROP CONSTRAINT fenced_job_leases_pkey;
-         REVOKE ALL ON ROUTINE fence_acquire_v1 FROM PUBLIC;
-         GRANT INSERT, UPDATE ON fenced_job_history, fenced_job_generations TO {role}"
+         REVOKE ALL ON ROUTINE fence_acquire_v1 FROM PUBLIC"
     ))
     .await;
-    let shown = fence(&user.url, "doctor --receipts", 1);
+    let shown = fence(&user.url, "doctor", 1);
     user.remove(&db).await;
-    shown.lacks("unknown").lacks("generations").has(&[
+    shown.lacks("unknown").has(&[
         "unlogged",
-        "row-level security",
         "no column progress",
         "column ended_at",
         "primary key",
-        "may not call",
-        "fenced_job_leases: run `GRANT",
-        "fenced_job_done: run `GRANT",
-        "fenced_job_receipts: run `GRANT",
-        "9 errors",
-        "To use history, run `GRANT",
+        "GRANT EXECUTE ON ROUTINE",
+        "fenced_job_history TO",
+        "5 errors",
         "LIMIT of the role",
         "LIMIT of the database",
     ]);
@@ -156,22 +148,11 @@ async fn a_transaction_pooler() {
 }
 
 #[tokio::test]
-async fn it_prints_the_version_and_both_formats() {
+async fn it_prints_the_version_and_its_format() {
     let (db, version) = (sqlite().await, env!("CARGO_PKG_VERSION"));
-    let facts = |code| {
-        let text = fence(db.url(), "doctor", code).stdout;
-        let json = fence(db.url(), "doctor --json", code).json();
-        assert_eq!((&json["version"], &json["format"]), (&version.into(), &10.into()));
-        let text = Vec::from_iter(text.split_whitespace()).join(" ");
-        assert!(text.starts_with(&format!("Version {version} (format 10) ")), "{text}");
-        let (_, rest) = text.split_once("Table format ").unwrap();
-        format!("{}, {}", rest.split_once(" Round trip").unwrap().0, json["table_format"])
-    };
-    assert_eq!(facts(1), "unknown, null");
-    db.sql(format_2("sqlite")).await;
-    assert_eq!(facts(0), "2, 2");
-    fence(db.url(), "migrate", 0);
-    assert_eq!(facts(0), "10 or later, 10");
+    let json = fence(db.url(), "doctor --json", 1).json();
+    assert_eq!((&json["version"], &json["format"]), (&version.into(), &10.into()));
+    fence(db.url(), "doctor", 1).has(&[&format!("{version} (format 10)")]);
 }
 
 #[tokio::test]
@@ -191,7 +172,7 @@ async fn a_broken_sqlite_file() {
         "NOCASE",
         "not STRICT",
         "write access",
-        "fenced_job_done is missing",
+        "there is no table main.fenced_job_receipts",
         "journal_mode",
         "exist: old_fenced_job_leases.",
     ]);
@@ -208,17 +189,4 @@ async fn the_builder_checks_its_own_options_and_does_not_migrate() {
     assert!(found.errors.concat().contains("protected tables are not up to date"), "{found:?}");
     assert!(found.warnings.concat().contains("synchronous"), "{found:?}");
     db.sql("INSERT INTO ledger VALUES (1)").await;
-}
-
-#[cfg(feature = "servers")]
-#[tokio::test]
-async fn the_builder_reports_each_table_that_history_needs() {
-    let db = postgres().await;
-    db.sql(format_2("postgres")).await;
-    let builder = Fence::builder(db.pool().clone()).history(Duration::from_hours(24));
-    let errors = builder.doctor().await.unwrap().errors;
-    for (table, migration) in [("history", 6), ("schedules", 8), ("work", 8)] {
-        let parts = [format!("fenced_job_{table}"), format!("migration {migration}")];
-        assert!(errors.iter().any(|it| parts.iter().all(|part| it.contains(part))), "{errors:?}");
-    }
 }

@@ -12,7 +12,7 @@ use crate::support::{HOUR, PASSWORD, Reader, command, failure, fence, format_2, 
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_reader_sees_an_outage_and_its_history,
-    format_2_is_readable_and_reports_what_is_unknown,
+    an_unmigrated_schema_gives_no_report,
     history_selects_days_in_a_zone,
     many_leases_are_paged_searched_and_suggested,
     stored_text_shows_no_control_character_or_password,
@@ -43,17 +43,14 @@ async fn a_reader_sees_an_outage_and_its_history<D: TestDb>(db: D) {
     reader.remove(&db).await;
 }
 
-async fn format_2_is_readable_and_reports_what_is_unknown<D: TestDb>(db: D) {
+async fn an_unmigrated_schema_gives_no_report<D: TestDb>(db: D) {
     db.sql(format_2(D::NAME)).await;
     let reader = Reader::new(&db).await;
-    let leases = fence(&reader.url, "status --json", 0).each("leases", "name");
-    assert_eq!(leases.len() as i64, db.int("SELECT count(*) FROM fenced_job_leases").await);
-    fence(&reader.url, "status --check", 3).has(&["unknown", "fence migrate"]);
-    fence(&reader.url, "jobs", 0).has(&["(no schedule)", "fence migrate"]);
-    fence(db.url(), "pause --all -m test", 0).has(&["no history table"]);
-    fence(&reader.url, "history", 3).has(&["fence migrate"]);
-    fence(db.url(), "doctor", 0).has(&["fenced_job_work. To use schedules", "fence migrate"]);
-    fence(db.url(), "raise-floor new 5 --create -y -m test", 0).has(&["no history table"]);
+    for command in ["status", "jobs", "history", "unfinished", "dashboard", "pause --all -m test"] {
+        let shown = fence(&reader.url, command, 3);
+        assert_eq!(shown.has(&["there is no table", "run `fence migrate`"]).stdout, "");
+    }
+    fence(db.url(), "doctor", 1).has(&["run `fence migrate`", "1 error,"]);
     reader.remove(&db).await;
 }
 

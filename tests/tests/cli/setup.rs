@@ -51,12 +51,12 @@ async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
 
 #[cfg(feature = "servers")]
 #[tokio::test]
-async fn a_migration_that_a_service_could_skip_still_fails() {
+async fn only_the_owner_can_migrate() {
     let db = postgres().await;
     db.sql(format_2("postgres")).await;
     let user = Reader::new(&db).await;
     db.sql(format!("GRANT ALL ON ALL TABLES IN SCHEMA public TO {}", user.name)).await;
-    fence(&user.url, "migrate", 3).has(&["lacks a privilege", "not applied"]);
+    fence(&user.url, "migrate", 3).has(&["lacks a privilege", "as the owner"]);
     fence(db.url(), "migrate", 0);
     fence(db.url(), "history", 0);
     user.remove(&db).await;

@@ -32,7 +32,7 @@ impl<D: Settable> Service<D> {
     async fn age(&self) -> Option<u64> {
         let page = self.admin.jobs(&Selector::all().job("bill")).await.unwrap();
         let job = page.jobs.first().filter(|it| it.oldest_work_since.is_some())?;
-        Some(page.oldest_work_age(job).unwrap().as_secs() / 3600)
+        Some(page.oldest_work_age(job).as_secs() / 3600)
     }
 
     async fn run_replica(&self, job: impl Fn() -> Bill<D> + Send + Sync) {

@@ -6,7 +6,7 @@ use fence_runtime::{
     Fence, Stepped, Work,
     admin::{Health, Selector, StatusQuery},
 };
-use fence_tests::{conformance, log, parked::HOUR, stepper::within};
+use fence_tests::{conformance, parked::HOUR, stepper::within};
 
 use crate::{
     clock::Settable,
@@ -22,7 +22,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_rollback_under_run_due_is_no_conflict,
     a_quick_rollback_is_no_conflict,
     a_declared_canary_with_a_new_tenant_is_no_conflict,
-    without_the_table_two_names_are_logged,
     replicas_that_reject_different_jobs_list_the_lost_periods,
     a_month_whose_key_is_done_is_listed,
     a_rerun_runs_a_month_whose_key_is_done,
@@ -217,20 +216,6 @@ async fn a_rollback_under_run_due_is_no_conflict<D: Settable>(db: D) {
         run_due(&service, HOUR, named(name)).await;
         assert!(is_green(&service).await);
     }
-}
-
-async fn without_the_table_two_names_are_logged<D: Settable>(db: D) {
-    log::capture();
-    let service = Service::new(db).await;
-    service.db.sql("DROP TABLE IF EXISTS fenced_job_live_names").await;
-    let mut bill = start(&service, &[named("bill")]).await;
-    let mut export = start(&service, &[named("export")]).await;
-    for _ in 0..2 {
-        work(&service, DAY, &mut [&mut bill, &mut export]).await;
-    }
-    assert_eq!((service.billed().len(), is_green(&service).await), (2, true));
-    let events = log::here().into_iter().map(|it| format!("{it:?}"));
-    assert_eq!(events.filter(|it| it.contains("migration 9")).count(), 2);
 }
 
 async fn replicas_that_reject_different_jobs_list_the_lost_periods<D: Settable>(db: D) {

@@ -43,7 +43,6 @@ fn check_all<DB: Backend>() {
     check(|| admin().dismiss(any(), any(), any(), any()));
     check(|| admin().dismiss_selected(any(), any(), drop));
     check(|| admin().history(any()));
-    check(|| admin().import(drop));
     check(|| admin().jobs(any()));
     check(|| admin().knows_job(any()));
     check(|| admin().knows_work(any()));

@@ -1,7 +1,7 @@
 //! The option `delay` in reports, as SQL over a schedule row `s`, its delay `y` and a work row `w`.
-//! While no job has a delay, reports leave its optional table alone.
+//! While no job has a delay, reports leave its table out.
 
-use super::{Sql, Tables, by_key, health::Clock, look_up};
+use super::{Select, Sql, Tables, by_key, health::Clock, look_up};
 
 /// Follows `s` in `FROM`. The other functions of this file need it.
 pub(super) fn join<P: Sql>(tables: &Tables, clock: &Clock) -> String {
@@ -71,4 +71,9 @@ pub(super) fn next_start<P: Sql>(tables: &Tables, clock: &Clock) -> String {
         by_key::<P>(tables.work(), "o"),
         length(clock)
     )
+}
+
+/// A row if any job has a delay.
+pub(crate) fn any<P: Sql>(tables: &Tables) -> Select<P, ()> {
+    Select { sql: format!("SELECT 1 FROM {} LIMIT 1", tables.delays()), decode: |_| Ok(()) }
 }

@@ -1,15 +1,10 @@
 //! Receipts on MySQL and MariaDB.
 
-use sqlx::MySqlConnection;
-
-use super::{My, setup::writable};
-use crate::{
-    backend::{
-        List, Receipts, Statement, Tables, Values, new_tx_id,
-        receipts::{DELETE_RECEIPT, WRITE_RECEIPT},
-        statements, values,
-    },
-    error::Error,
+use super::My;
+use crate::backend::{
+    List, Receipts, Statement, Values, new_tx_id,
+    receipts::{DELETE_RECEIPT, WRITE_RECEIPT},
+    statements, values,
 };
 
 statements! {
@@ -24,10 +19,6 @@ statements! {
 
 impl Receipts for My {
     const PRUNE_RECEIPTS: Statement = PRUNE_RECEIPTS;
-
-    async fn verify_receipts(conn: &mut MySqlConnection, tables: &Tables) -> Result<(), Error> {
-        writable(conn, &tables.receipts(), "lease_name, fence_token, mark").await
-    }
 
     /// The look-up also writes, so that its COMMIT goes through replication: a server that has lost
     /// its group may lack a receipt that the group has.

@@ -7,15 +7,19 @@ use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
     super::{
-        Errors, Problems, Sessions, Setup, Tables,
+        Errors, Problems, Sessions, Setup, Tables, fetch,
         format::Format,
+        objects::LEASES,
+        protect::identifier,
         schema_errors::{
             Column, MIGRATE, column, missing_column, missing_table, wrong, wrong_column,
         },
+        setup::records,
         tables::quoted_parts,
     },
     My, READ_ONLY,
-    errors::{DENIED, NO_SUCH_KEY, number_of},
+    errors::{NO_SUCH_KEY, number_of},
+    protect::texts,
 };
 use crate::error::Error;
 
@@ -33,12 +37,39 @@ impl Setup for My {
         Format::read::<Self>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
         let name = tables.leases();
         let table = quoted_parts(&name);
+        if !Self::relations(conn, tables).await.map_err(not_verified)?.iter().any(|it| it == LEASES)
+        {
+            return Ok(());
+        }
         engine(conn, &name, &table, problems).await?;
         columns(conn, &name, &table, problems).await?;
-        keys(conn, &name, &table, is_mariadb, problems).await?;
-        problems.check(privileges(conn, tables).await)?;
-        let columns = "lease_name, work_key, fence_token, done_at, kept_until";
-        problems.check(writable(conn, &tables.done(), columns).await)
+        keys(conn, &name, &table, is_mariadb, problems).await
+    }
+
+    async fn verify_use(
+        conn: &mut MySqlConnection,
+        tables: &Tables,
+        problems: &mut Problems<'_>,
+    ) -> Result<(), Error> {
+        for (table, columns, _) in records(tables) {
+            problems.check(writable(conn, &table, columns).await)?;
+        }
+        Ok(())
+    }
+
+    async fn relations(conn: &mut MySqlConnection, tables: &Tables) -> sqlx::Result<Vec<String>> {
+        let (schema, _) = quoted_parts(&tables.leases());
+        let sql = format!(
+            "SELECT TABLE_NAME AS name FROM information_schema.TABLES \
+             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME LIKE '%fence%'"
+        );
+        tables.without_prefix(&fetch::<Self>(conn, &sql).await?)
+    }
+
+    async fn login(conn: &mut MySqlConnection) -> sqlx::Result<String> {
+        let [account] = texts(&conn.fetch_one("SELECT CURRENT_USER()").await?)?;
+        let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
+        Ok(format!("{}@{}", identifier('`', user), identifier('`', host)))
     }
 }
 
@@ -260,30 +291,6 @@ async fn keys(
     Ok(())
 }
 
-/// Tries everything without changing anything. The LIMIT satisfies `sql_safe_updates`.
-async fn privileges(conn: &mut MySqlConnection, tables: &Tables) -> Result<(), Error> {
-    let name = tables.leases();
-    for statement in [
-        format!("UPDATE {name} SET leased_until = leased_until WHERE FALSE LIMIT 1"),
-        format!("INSERT IGNORE INTO {name} (lease_name) SELECT lease_name FROM {name} WHERE FALSE"),
-    ] {
-        conn.execute(AssertSqlSafe(statement)).await.map_err(|error| {
-            let what = if number_of(&error).is_some_and(|number| DENIED.contains(&number)) {
-                format!(
-                    "this user may not use table {name}: run `GRANT SELECT, INSERT, UPDATE \
-                     ON {name} TO …`"
-                )
-            } else {
-                format!("a test write to table {name} failed")
-            };
-            wrong(what).because(error)
-        })?;
-    }
-    // Where the server commits nothing by itself, these statements have begun a transaction.
-    let ended = conn.execute("ROLLBACK").await;
-    ended.map(drop).map_err(not_verified)
-}
-
 /// Any other engine would keep what a transaction has rolled back, or has no row locks.
 async fn engine(
     conn: &mut MySqlConnection,
@@ -300,9 +307,7 @@ async fn engine(
         ),
     )
     .await?;
-    // The server hides a table from a user without any privilege on it.
-    let fix = || format!("{MIGRATE}. If it exists, grant this user access to it");
-    let found = found.first().ok_or_else(|| missing_table(name, &fix()))?;
+    let found = found.first().ok_or_else(|| missing_table(name, MIGRATE))?;
     let (engine, kind) = (text(found, 0)?, text(found, 1)?);
     if kind != "BASE TABLE" {
         return Err(wrong(format!(
@@ -321,11 +326,7 @@ async fn engine(
 
 /// Checks a table that fenced transactions write into, by writing nothing. With
 /// `sql_safe_updates`, MariaDB rejects a DELETE whose condition names no column.
-pub(super) async fn writable(
-    conn: &mut MySqlConnection,
-    table: &str,
-    columns: &str,
-) -> Result<(), Error> {
+async fn writable(conn: &mut MySqlConnection, table: &str, columns: &str) -> Result<(), Error> {
     for statement in [
         format!("INSERT INTO {table} ({columns}) SELECT {columns} FROM {table} WHERE FALSE"),
         format!("DELETE FROM {table} WHERE lease_name = '' AND FALSE LIMIT 1"),
@@ -335,10 +336,6 @@ pub(super) async fn writable(
         conn.execute(AssertSqlSafe(statement)).await.map_err(|error| match number_of(&error) {
             _ if My::is_contention(&error) || My::is_disconnect(&error) => not_verified(error),
             None => not_verified(error),
-            Some(number) if DENIED.contains(&number) => wrong(format!(
-                "this user may not use table {table}: run `GRANT SELECT, INSERT, DELETE ON \
-                 {table} TO …`"
-            )),
             Some(_) if My::is_read_only(&error) => {
                 wrong(format!("a test write to table {table} failed")).because(error)
             }

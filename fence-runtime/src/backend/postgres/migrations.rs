@@ -121,7 +121,7 @@ async fn lock_key(conn: &mut PgConnection) -> Result<i64, sqlx::Error> {
 }
 
 /// Unlike `to_regclass`, this needs no privilege on the schema.
-fn oid(tables: &Tables, table: &str) -> String {
+pub(super) fn oid(tables: &Tables, table: &str) -> String {
     let (schema, prefix) = tables.parts();
     format!(
         "(SELECT oid FROM pg_class WHERE relnamespace = to_regnamespace({}) AND relname = {})",

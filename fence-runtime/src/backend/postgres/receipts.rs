@@ -1,11 +1,8 @@
 //! Receipts on PostgreSQL.
 
-use sqlx::PgConnection;
-
-use super::{Pg, leases::LIMIT_WAIT, setup::writable};
+use super::{Pg, leases::LIMIT_WAIT};
 use crate::{
-    backend::{List, Receipts, Statement, Tables, Values, statements, values},
-    error::Error,
+    backend::{List, Receipts, Statement, Values, statements, values},
     limits::LOOKUP_LOCK_TIMEOUT,
 };
 
@@ -31,11 +28,6 @@ statements! {
 
 impl Receipts for Pg {
     const PRUNE_RECEIPTS: Statement = PRUNE_RECEIPTS;
-
-    async fn verify_receipts(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
-        let key = "lease_name, fence_token, mark";
-        writable(conn, &tables.receipts(), key, key).await
-    }
 
     fn await_end(values: &Values) -> List {
         List::text("SAVEPOINT fence_look_up")

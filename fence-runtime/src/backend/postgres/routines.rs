@@ -5,14 +5,15 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 use super::{
     super::{
         Problems, Tables,
+        access::{Role, grant},
         schema_errors::{MIGRATE, wrong},
     },
-    text,
+    Pg, text,
 };
 use crate::error::Error;
 
 /// With its parameters: an older version of fence may have others.
-const ACQUIRE: &str = "fence_acquire_v1(text,text,interval,text,text,bigint,bigint)";
+pub(super) const ACQUIRE: &str = "fence_acquire_v1(text,text,interval,text,text,bigint,bigint)";
 
 pub(super) async fn verify(
     conn: &mut PgConnection,
@@ -28,9 +29,10 @@ pub(super) async fn verify(
     let row = conn.fetch_one(AssertSqlSafe(sql)).await.map_err(failed)?;
     match row.try_get::<Option<bool>, _>(0).map_err(failed)? {
         Some(true) => {}
-        Some(false) => problems.add(wrong(format!(
-            "this role may not call {routine}: run `GRANT EXECUTE ON ROUTINE {routine} TO …`"
-        )))?,
+        Some(false) => {
+            let grant = grant::<Pg>(conn, tables, Role::Service).await.map_err(failed)?;
+            problems.add(wrong(format!("this login may not call {routine}. Run: {grant}")))?;
+        }
         None => problems.add(wrong(format!("there is no routine {routine}: {MIGRATE}")))?,
     }
     match stale(conn, tables).await.map_err(failed)? {

@@ -6,16 +6,18 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 use super::{
     super::{
         Problems, Setup, Tables,
+        access::Role,
+        fetch,
         format::Format,
-        schema_errors::{
-            Column, MIGRATE, column, missing_column, missing_table, wrong, wrong_column,
-        },
+        objects::LEASES,
+        schema_errors::{Column, MIGRATE, column, missing_column, wrong, wrong_column},
+        setup::records,
     },
     Pg,
-    errors::{NO_PRIVILEGE, code_of},
-    routines,
-    sql::hides_rows,
-    text,
+    citus::TWO_PHASE_TABLE,
+    errors::code_of,
+    migrations::oid,
+    routines, text,
 };
 use crate::error::Error;
 
@@ -28,14 +30,45 @@ impl Setup for Pg {
         problems: &mut Problems<'_>,
     ) -> Result<(), Error> {
         conn.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await.map_err(not_verified)?;
-        let is_standby = server(conn, problems).await?;
+        server(conn, problems).await?;
         verify(conn, tables, problems).await?;
-        conn.execute("ROLLBACK").await.map_err(not_verified)?;
-        if is_standby {
-            return Ok(());
+        conn.execute("ROLLBACK").await.map(drop).map_err(not_verified)
+    }
+
+    async fn verify_use(
+        conn: &mut PgConnection,
+        tables: &Tables,
+        problems: &mut Problems<'_>,
+    ) -> Result<(), Error> {
+        routines::verify(conn, tables, problems).await?;
+        for (table, columns, key) in records(tables) {
+            problems.check(writable(conn, &table, columns, key).await)?;
         }
-        let columns = "lease_name, work_key, fence_token, done_at, kept_until";
-        problems.check(writable(conn, &tables.done(), columns, "lease_name, work_key").await)
+        Ok(())
+    }
+
+    async fn relations(conn: &mut PgConnection, tables: &Tables) -> sqlx::Result<Vec<String>> {
+        let sql = format!(
+            "SELECT relname::text AS name FROM pg_class WHERE relnamespace = to_regnamespace({}) \
+                AND relkind IN ('r', 'p', 'v') AND relname LIKE '%fence%'",
+            text(tables.parts().0)
+        );
+        tables.without_prefix(&fetch::<Self>(conn, &sql).await?)
+    }
+
+    async fn login(conn: &mut PgConnection) -> sqlx::Result<String> {
+        conn.fetch_one("SELECT quote_ident(current_user)").await?.try_get(0)
+    }
+
+    fn other_privileges(tables: &Tables, role: Role) -> Vec<String> {
+        let mut all = vec![format!("USAGE ON SCHEMA {}", tables.parts().0)];
+        if role == Role::Service {
+            all.push(format!("EXECUTE ON ROUTINE {}", tables.name(routines::ACQUIRE)));
+            if tables.topology.is_distributed() {
+                all.push(format!("DELETE ON {}", tables.name(TWO_PHASE_TABLE)));
+            }
+        }
+        all
     }
 }
 
@@ -68,8 +101,7 @@ const COLUMNS: [Column; 12] = [
     column("paused", &["text", "character varying", "character varying(500)"]),
 ];
 
-/// Returns whether it is a standby.
-async fn server(conn: &mut PgConnection, problems: &mut Problems<'_>) -> Result<bool, Error> {
+async fn server(conn: &mut PgConnection, problems: &mut Problems<'_>) -> Result<(), Error> {
     let server =
         sqlx::query("SELECT current_setting('server_version_num')::int, pg_is_in_recovery()")
             .persistent(false)
@@ -80,11 +112,10 @@ async fn server(conn: &mut PgConnection, problems: &mut Problems<'_>) -> Result<
     if version < 120_000 {
         return Err(wrong(format!("PostgreSQL {} is too old: use 12 or later", version / 10_000)));
     }
-    let is_standby = server.try_get(1).map_err(not_verified)?;
-    if is_standby {
+    if server.try_get(1).map_err(not_verified)? {
         problems.add(wrong("the server is a read-only standby: connect to the primary"))?;
     }
-    Ok(is_standby)
+    Ok(())
 }
 
 async fn verify(
@@ -94,42 +125,22 @@ async fn verify(
 ) -> Result<(), Error> {
     Format::read::<Pg>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
     let name = tables.leases();
-    let table = sqlx::query(
-        "SELECT c.oid::bigint, has_table_privilege(c.oid, 'SELECT') \
-         AND has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'UPDATE') \
-         FROM pg_class c WHERE c.oid = to_regclass($1)",
-    )
-    .bind(&name)
-    .persistent(false)
-    .fetch_optional(&mut *conn)
-    .await
-    .map_err(|error| may_not_enter(tables, &error).unwrap_or_else(|| not_verified(error)))?
-    .ok_or_else(|| missing_table(&name, MIGRATE))?;
-    let oid: i64 = table.try_get(0).map_err(not_verified)?;
-    keeps_rows(conn, &name, problems).await?;
-
+    let find = format!("SELECT {}::bigint", oid(tables, LEASES));
+    let found = conn.fetch_one(AssertSqlSafe(find)).await.and_then(|row| row.try_get(0));
+    let Some::<i64>(oid) = found.map_err(not_verified)? else { return Ok(()) };
+    keeps_rows(conn, &name, &oid.to_string(), problems).await?;
     columns(conn, &name, oid, problems).await?;
-    problems.check(primary_key(conn, &name, oid).await)?;
-    if !table.try_get::<bool, _>(1).map_err(not_verified)? {
-        problems.add(wrong(format!(
-            "this role may not use table {name}: run `GRANT SELECT, INSERT, UPDATE ON {name} TO …`"
-        )))?;
-    }
-    routines::verify(conn, tables, problems).await
+    problems.check(primary_key(conn, &name, oid).await)
 }
 
-/// Is it a table that keeps each row of this role, whatever happens? In one message, which a pooler
-/// gives to one connection.
+/// Is it a table that keeps its rows, whatever happens? `oid` is an expression.
 async fn keeps_rows(
     conn: &mut PgConnection,
     table: &str,
+    oid: &str,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
-    let sql = format!(
-        "SELECT relkind = 'r', relpersistence = 'p', row_security_active(oid) \
-         FROM pg_class WHERE oid = to_regclass({})",
-        text(table)
-    );
+    let sql = format!("SELECT relkind = 'r', relpersistence = 'p' FROM pg_class WHERE oid = {oid}");
     let found = conn.fetch_one(sqlx::raw_sql(AssertSqlSafe(sql))).await.map_err(not_verified)?;
     let is_true = |column| found.try_get::<bool, _>(column).map_err(not_verified);
     if !is_true(0)? {
@@ -143,53 +154,29 @@ async fn keeps_rows(
              {table} SET LOGGED`"
         )))?;
     }
-    if is_true(2)? {
-        problems.add(wrong(hides_rows(table)))?;
-    }
     Ok(())
 }
 
-/// Tries to write into a table, without changing anything. The conflict needs the table's key.
-pub(super) async fn writable(
+/// Plans a write into a table, without running it. The conflict needs the table's key.
+async fn writable(
     conn: &mut PgConnection,
     table: &str,
     columns: &str,
     key: &str,
 ) -> Result<(), Error> {
     let sql = format!(
-        "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
-         INSERT INTO {table} ({columns}) SELECT {columns} FROM {table} WHERE false \
-            ON CONFLICT ({key}) DO NOTHING; \
-         DELETE FROM {table} WHERE false; ROLLBACK"
+        "EXPLAIN INSERT INTO {table} ({columns}) SELECT {columns} FROM {table} WHERE false \
+         ON CONFLICT ({key}) DO NOTHING"
     );
-    let tried = conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await;
-    if matches!(tried, Err(sqlx::Error::Database(_))) {
-        // `doctor` continues on this connection.
-        let _ = conn.execute("ROLLBACK").await;
-    }
-    tried.map(drop).map_err(|error| match code_of(&error).as_deref() {
-        Some(NO_PRIVILEGE) => wrong(format!(
-            "this role may not use table {table}: run `GRANT SELECT, INSERT, DELETE ON {table} \
-             TO …`"
-        )),
+    fetch::<Pg>(conn, &sql).await.map_err(|error| match code_of(&error) {
         // The class of errors about names and types.
         Some(code) if code.starts_with("42") => {
             wrong(format!("table {table} is missing or invalid: {MIGRATE}")).because(error)
         }
         _ => not_verified(error),
     })?;
-    keeps_rows(conn, table, &mut Problems::StopAtFirst).await
-}
-
-/// Without a right on the schema, PostgreSQL does not say what is in it.
-fn may_not_enter(tables: &Tables, error: &sqlx::Error) -> Option<Error> {
-    let denied = code_of(error)? == NO_PRIVILEGE;
-    let (schema, _) = tables.prefix().split_once('.')?;
-    denied.then(|| {
-        wrong(format!(
-            "this role may not use schema {schema}: run `GRANT USAGE ON SCHEMA {schema} TO …`"
-        ))
-    })
+    let oid = format!("to_regclass({})", text(table));
+    keeps_rows(conn, table, &oid, &mut Problems::StopAtFirst).await
 }
 
 async fn columns(

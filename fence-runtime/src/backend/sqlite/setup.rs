@@ -4,11 +4,10 @@ use sqlx::{AssertSqlSafe, Executor, Row, SqliteConnection};
 
 use super::{
     super::{
-        Problems, Setup, Tables,
+        Problems, Setup, Tables, fetch,
         format::Format,
-        schema_errors::{
-            Column, MIGRATE, column, missing_column, missing_table, wrong, wrong_column,
-        },
+        schema_errors::{Column, MIGRATE, column, missing_column, wrong, wrong_column},
+        setup::records,
     },
     Lite,
     errors::is_busy,
@@ -23,9 +22,23 @@ impl Setup for Lite {
     ) -> Result<(), Error> {
         connection(conn, problems).await?;
         Format::read::<Self>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
-        table(conn, &format!("{}fenced_job_leases", tables.prefix()), problems).await?;
-        let columns = "lease_name, work_key, fence_token, done_at, kept_until";
-        problems.check(fits(conn, &tables.done(), columns, "lease_name, work_key").await)
+        table(conn, &format!("{}fenced_job_leases", tables.prefix()), problems).await
+    }
+
+    async fn verify_use(
+        conn: &mut SqliteConnection,
+        tables: &Tables,
+        problems: &mut Problems<'_>,
+    ) -> Result<(), Error> {
+        for (table, columns, key) in records(tables) {
+            problems.check(fits(conn, &table, columns, key).await)?;
+        }
+        Ok(())
+    }
+
+    async fn relations(conn: &mut SqliteConnection, tables: &Tables) -> sqlx::Result<Vec<String>> {
+        let sql = "SELECT name AS name FROM main.sqlite_schema WHERE type IN ('table', 'view')";
+        tables.without_prefix(&fetch::<Self>(conn, sql).await?)
     }
 }
 
@@ -97,7 +110,7 @@ async fn table(
     .fetch_optional(&mut *conn)
     .await
     .map_err(not_verified)?;
-    let (kind, strict) = table.ok_or_else(|| missing_table(name, MIGRATE))?;
+    let Some((kind, strict)) = table else { return Ok(()) };
     if kind != "table" {
         return Err(wrong(format!("{name} is a {kind} and must be a table: {MIGRATE}")));
     }
@@ -170,7 +183,7 @@ async fn table(
 
 /// Has a table these columns and this key? It only reads the catalog, because a write would need
 /// the file's lock.
-pub(super) async fn fits(
+async fn fits(
     conn: &mut SqliteConnection,
     table: &str,
     columns: &str,
@@ -196,5 +209,43 @@ fn full(column: &str, wants: &str) -> String {
         "holder" => format!("{wants} NOT NULL DEFAULT ''"),
         "acquired_at" | "renewed_at" => format!("{wants} NOT NULL DEFAULT 0"),
         _ => wants.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use sqlx::{ConnectOptions, Connection, Executor, sqlite::SqliteConnectOptions};
+
+    use super::*;
+    use crate::{
+        backend::{Driver, Migrations},
+        error::ErrorKind,
+    };
+
+    #[tokio::test]
+    async fn a_file_that_is_locked_is_no_wrong_schema() {
+        let file = std::env::temp_dir().join(format!("fence-receipts-{}", std::process::id()));
+        let options = SqliteConnectOptions::new().filename(&file).create_if_missing(true);
+        let options = options.busy_timeout(Duration::ZERO);
+        let tables = Tables::new(Lite::QUOTE, None, "").unwrap();
+        let mut conn = options.connect().await.unwrap();
+        let [_, (table, columns, key)] = records(&tables);
+        let missing = fits(&mut conn, &table, columns, key).await.unwrap_err();
+        let mut other = options.connect().await.unwrap();
+        let receipts = Lite::MIGRATIONS[1].2;
+        other.execute(receipts).await.unwrap();
+        fits(&mut conn, &table, columns, key).await.unwrap();
+        // One that has not read yet which tables there are.
+        let mut fresh = options.connect().await.unwrap();
+        other.execute("BEGIN EXCLUSIVE").await.unwrap();
+        let locked = fits(&mut fresh, &table, columns, key).await.unwrap_err();
+        assert_eq!((missing.kind(), locked.kind()), (ErrorKind::Schema, ErrorKind::Database));
+        // Windows cannot delete an open file.
+        for connection in [conn, other, fresh] {
+            connection.close().await.unwrap();
+        }
+        std::fs::remove_file(file).unwrap();
     }
 }

@@ -29,9 +29,6 @@ statements! {
 
 /// `{reads_period}`: 1 if the schedule `s` has a row here.
 pub(crate) fn reads_period(tables: &Tables) -> String {
-    if !tables.has_period_readers {
-        return "0".to_owned();
-    }
     format!(
         "(SELECT 1 FROM {} q WHERE q.lease_name = s.lease_name AND q.schedule_id = s.schedule_id)",
         tables.name("fenced_job_period_readers")

@@ -1,12 +1,7 @@
 //! `fenced_job_receipts`: shows whether a transaction committed, when the response was lost.
 
 use super::leases::{self, READ_LEASE};
-use crate::{
-    backend::{
-        Conn, End, Identity, Leases, Link, List, Statement, Tables, Values, statements, values,
-    },
-    error::Error,
-};
+use crate::backend::{End, Identity, Leases, Link, List, Statement, Values, statements, values};
 
 /// How many receipts one statement deletes.
 pub(crate) const PRUNE_BATCH_SIZE: u64 = 10_000;
@@ -31,11 +26,6 @@ pub trait Receipts: Leases {
     /// Deletes up to `$limit` receipts: those of `$token`, and those before its predecessor.
     const PRUNE_RECEIPTS: Statement;
 
-    /// Rejects a database in which receipts cannot be written.
-    fn verify_receipts(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-    ) -> impl Future<Output = Result<(), Error>> + Send;
     /// Statements that fail with a lock timeout while the transaction `$mark` is open.
     fn await_end(values: &Values) -> List;
 }

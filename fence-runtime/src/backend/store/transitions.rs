@@ -13,7 +13,7 @@
 //! An operator's requests and dismissals change many rows at once, and are in
 //! [`admin::work`](crate::backend::admin::work).
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use super::{
     history::{self, LOG_CANCEL, LOG_NOTE, LOG_RELEASE, LOG_START, LOG_SUCCESS},
@@ -384,8 +384,7 @@ pub(crate) fn log_success(id: &Identity) -> List {
 
 /// Follows the statements that release a lease. There is no `end` if the job never started.
 pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
-    let attempt = claim.attempt.as_deref().filter(|it| !it.is_unwritable.load(Relaxed));
-    let Some(attempt) = attempt else { return List::default() };
+    let Some(attempt) = claim.attempt.as_deref() else { return List::default() };
     let (row, outcome) = (attempt.row(), end.map(|end| end.outcome.as_str()));
     let mut parts = outcome.unwrap_or("dropped: the job was not started").splitn(2, ": ");
     let version = attempt.released_version;

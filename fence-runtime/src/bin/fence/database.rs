@@ -66,7 +66,6 @@ impl AnyAdmin {
 #[derive(Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) migrate: bool,
-    pub(crate) receipts: bool,
     pub(crate) protect: Option<Protect>,
     pub(crate) unprotect: Option<Protect>,
 }
@@ -207,9 +206,6 @@ impl<'a> Database<'a> {
         }
         if setup.migrate {
             builder = builder.migrate();
-        }
-        if setup.receipts {
-            builder = builder.receipts();
         }
         builder = setup.protect.into_iter().fold(builder, FenceBuilder::protect);
         setup.unprotect.into_iter().fold(builder, FenceBuilder::unprotect)

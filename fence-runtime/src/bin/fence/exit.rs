@@ -50,7 +50,8 @@ pub(crate) fn hint(message: &str) -> Option<String> {
         ("`.direct(", "the server's own URL"),
     ]
     .into_iter()
-    .filter_map(|(method, equivalent)| message.contains(method).then_some(equivalent))
+    .filter(|(method, equivalent)| message.contains(method) && !message.contains(equivalent))
+    .map(|(_, equivalent)| equivalent)
     .collect();
     (!equivalents.is_empty())
         .then(|| format!("hint: on the command line, use {}", equivalents.join(" or ")))

@@ -13,11 +13,10 @@ use super::{
 use crate::{
     admin::{HistoryEntry, HistoryOutcome, LeaseReport, Obstacle, bounded_history::BoundedHistory},
     dashboard::link::{Action, Entries, Link},
-    error::Error,
     model::pauses::RULE,
 };
 
-pub(crate) fn page(view: View<'_>, history: &Result<BoundedHistory, Error>) -> Page {
+pub(crate) fn page(view: View<'_>, history: &BoundedHistory) -> Page {
     let main = html! {
         h1 {
             "History"
@@ -25,13 +24,12 @@ pub(crate) fn page(view: View<'_>, history: &Result<BoundedHistory, Error>) -> P
         }
         (section(view, history, None, &[]))
     };
-    let refresh = history.as_ref().map_or(Refresh::Never, |it| Refresh::Live(it.page.now));
-    Page { title: "History".into(), main, refresh }
+    Page { title: "History".into(), main, refresh: Refresh::Live(history.page.now) }
 }
 
 pub(super) fn section(
     view: View<'_>,
-    history: &Result<BoundedHistory, Error>,
+    history: &BoundedHistory,
     report: Option<&LeaseReport>,
     runs: &[Run<'_>],
 ) -> Markup {
@@ -39,19 +37,18 @@ pub(super) fn section(
     html! {
         section.card #history {
             header.row { h2 { "Runs and actions" } (filters(view.link)) }
-            @if let Ok(history) = history { (limits(history)) }
+            (limits(history))
             @match history {
-                Err(error) => { (empty("The history is not available", html! { (error) })) }
-                Ok(BoundedHistory { page, stopped_at: Some(_), .. }) if page.entries.is_empty() => {
+                BoundedHistory { page, stopped_at: Some(_), .. } if page.entries.is_empty() => {
                     (view.pager("No match so far", page.next.as_ref()))
                 }
-                Ok(BoundedHistory { page, .. }) if page.entries.is_empty() => {
+                BoundedHistory { page, .. } if page.entries.is_empty() => {
                     (empty(if is_filtered { "No entries match" } else { "No entries" }, html! {
                         "Runs are recorded only by a fence that is built with "
                         code { ".history(retention)" } "."
                     }))
                 }
-                Ok(BoundedHistory { page, .. }) => {
+                BoundedHistory { page, .. } => {
                     table.list {
                         (view.table_head(&["Outcome", "Work", "Started", "Duration", "By"]))
                         tbody {

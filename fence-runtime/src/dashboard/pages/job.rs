@@ -150,10 +150,10 @@ fn delay_text(periods: &RecentPeriods) -> Option<String> {
 
 fn oldest_work(page: &JobsPage, job: &JobSummary) -> Markup {
     html! {
-        @match (page.oldest_work_age(job), job.oldest_work_since) {
-            (Some(age), Some(_)) => { (duration(age)) small { "without progress" } }
-            (Some(_), None) => { span.muted { "none is due" } }
-            (None, _) => { span.muted { "unknown" } small { "needs SELECT on fenced_job_steps" } }
+        @if job.oldest_work_since.is_some() {
+            (duration(page.oldest_work_age(job))) small { "without progress" }
+        } @else {
+            span.muted { "none is due" }
         }
     }
 }

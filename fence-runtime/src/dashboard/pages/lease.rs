@@ -14,21 +14,16 @@ use super::{
 use crate::{
     admin::{Health, JobStatus, LeaseReport, WorkAction, bounded_history::BoundedHistory},
     dashboard::link::{Action, Entries, Link},
-    error::Error,
 };
 
-pub(crate) fn page(
-    view: View<'_>,
-    report: &LeaseReport,
-    history: &Result<BoundedHistory, Error>,
-) -> Page {
+pub(crate) fn page(view: View<'_>, report: &LeaseReport, history: &BoundedHistory) -> Page {
     let lease = report.lease.as_ref();
     let paused = lease.and_then(|lease| lease.paused.as_ref());
     let button = |action| view.button(action, &report.name, None, None);
-    let runs = match history {
+    let runs = match view.link.history {
         // Failures alone do not show which run took over from which.
-        Ok(it) if view.link.history != Some(Entries::Failures) => timeline::runs(&it.page),
-        _ => Vec::new(),
+        Some(Entries::Failures) => Vec::new(),
+        _ => timeline::runs(&history.page),
     };
     let main = html! {
         .row {

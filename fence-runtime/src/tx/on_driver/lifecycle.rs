@@ -51,7 +51,7 @@ impl Lifecycle {
         options: TxOptions,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            receipts::require_receipts(shared, &ticket.run().id).await?;
+            ticket.run().id.late.has_receipts.store(true, std::sync::atomic::Ordering::SeqCst);
             let opening = options.opening(ticket.run().lease.settings.ttl, shared.isolation, true);
             admission::admit(shared, &mut ticket, &opening).await?;
             let channel = Channel::new(shared, ticket.run());

@@ -23,7 +23,6 @@ conformance! { on postgres:
     a_takeover_in_this_process_is_named,
     the_documented_privileges_are_enough,
     a_long_run_keeps_few_receipts,
-    a_missing_table_is_reported_before_the_closure,
     the_explorer_finds_a_write_before_the_completion,
     a_standby_rejects_the_guard,
     the_example_runs,
@@ -117,15 +116,6 @@ async fn a_long_run_keeps_few_receipts(db: PostgresDb) {
         })
     });
     assert_eq!(rig.fence.run(relay).await.unwrap(), 1);
-}
-
-async fn a_missing_table_is_reported_before_the_closure(db: PostgresDb) {
-    let rig = Rig::new(db, Driver::Tokio).await;
-    rig.db.sql("DROP TABLE fenced_job_receipts").await;
-    let error = rig.fence.run(rig.correct().await).await.unwrap_err().into_job().unwrap();
-    let failed = Err::<(), _>(error);
-    assert_eq!(kind(&failed), Some(ErrorKind::Schema));
-    assert_has(failed, "fenced_job_receipts");
 }
 
 async fn the_explorer_finds_a_write_before_the_completion(db: PostgresDb) {

@@ -11,7 +11,7 @@ use std::{
 use fence_tests::{app::eventually, conformance, rows, servers::TestDb};
 
 use self::service::{Bank, Service, payout, yearly, years_ago};
-use crate::support::{self, Reader, command, fence, now};
+use crate::support::{self, command, fence, now};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_retry_starts_failing_and_unfinished_work,
@@ -21,13 +21,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     waiting_ends_if_the_attempt_crashes_or_hangs,
     a_trigger_says_that_no_run_follows_a_running_one,
     thousands_of_failing_tenants_get_one_request_each,
-}
-
-#[cfg(feature = "servers")]
-mod privileges {
-    use super::*;
-
-    conformance! { on postgres, mysql, mariadb: a_login_without_the_steps_lacks_only_the_age }
 }
 
 const RETRY: &str = "retry --job bill -y -m fixed --wait";
@@ -182,26 +175,4 @@ async fn thousands_of_failing_tenants_get_one_request_each<D: TestDb>(db: D) {
     assert_eq!([&second["already_pending"], &second["pending"], &second["failing"]], [1200; 3]);
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 1200);
     assert_eq!(db.int("SELECT count(cause) FROM fenced_job_work").await, 0);
-}
-
-async fn a_login_without_the_steps_lacks_only_the_age<D: TestDb>(db: D) {
-    let service = Service::new(&db).await;
-    service.start(1, yearly(), Bank::Fails).await;
-    service.await_rows("attempts = 1 AND state = 'waiting'", 1).await;
-    db.sql("UPDATE fenced_job_work SET attempts = 8, has_steps = 1").await;
-    let reader = Reader::new(&db).await;
-    let name = &reader.name;
-    fence(&reader.url, "jobs", 0).has(&["overdue", "without progress for 100d"]);
-    if D::NAME == "postgres" {
-        db.sql(format!("REVOKE SELECT ON fenced_job_steps FROM {name}")).await;
-    } else {
-        db.sql(format!("REVOKE SELECT ON * FROM {name}")).await;
-        for table in "leases done history schedules names work import".split(' ') {
-            db.sql(format!("GRANT SELECT ON fenced_job_{table} TO {name}")).await;
-        }
-    }
-    fence(&reader.url, "jobs", 0).has(&["overdue", "no rates"]).lacks("without progress");
-    assert_eq!(fence(&reader.url, "jobs --json", 0).json()["has_work_ages"], false);
-    fence(&reader.url, "status --check", 1).has(&["never finishing"]);
-    reader.remove(&db).await;
 }

@@ -11,6 +11,7 @@ use fence_tests::{
     servers::TestDb,
 };
 
+#[cfg(feature = "servers")]
 mod access;
 mod actions;
 mod history;

@@ -19,7 +19,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     names_and_errors_stay_text,
     it_nests_under_any_path_of_a_router_with_state,
     an_invalid_address_is_not_reported_as_an_outage,
-    without_schedule_tables_it_shows_and_pauses_leases,
+    a_missing_table_gives_no_partial_page,
     a_lease_shows_its_last_step_and_cursor_but_no_result,
 }
 
@@ -183,14 +183,10 @@ async fn an_invalid_address_is_not_reported_as_an_outage<D: TestDb>(db: D) {
     }
 }
 
-async fn without_schedule_tables_it_shows_and_pauses_leases<D: TestDb>(db: D) {
+async fn a_missing_table_gives_no_partial_page<D: TestDb>(db: D) {
     let (_, app) = with_leases(&db, &["a"]).await;
-    for table in ["state", "requests", "history", "schedules", "names", "spans", "work", "import"] {
-        db.sql(format!("DROP TABLE fenced_job_{table}")).await;
-    }
-    get(&app, "/").await.shows(200, &["fence migrate", "1 of 1"]).lacks(">no schedule<");
-    let page = post(&app, "/?lease=a&action=pause", "").await;
-    page.shows(200, &["was paused", "The history is not available"]);
+    db.sql("DROP TABLE fenced_job_history").await;
+    get(&app, "/?lease=a").await.shows(503, &["Status unknown"]).lacks("badge");
 }
 
 async fn an_outage_shows_a_message_until_the_database_is_back<D: TestDb>(db: D)

@@ -45,9 +45,9 @@ async fn bill<DB: Backend>(fence: &Fence<DB>) -> Option<i64> {
     }
 }
 
-/// Creates the tables of format 2.
+/// Creates tables that are not marked as their schema's own, like those of formats 1 and 2.
 async fn old_tables<D: TestDb>(db: &D, schema: &str) -> Fence<D::Db> {
-    for step in &migrate::steps::<D::Db>(Some(schema), "").unwrap()[..3] {
+    for step in migrate::steps::<D::Db>(Some(schema), "").unwrap() {
         db.sql(&step.sql).await;
     }
     fence_tests::builder(db.pool().clone()).schema(schema).build().await.unwrap()
@@ -79,9 +79,9 @@ async fn table_grants_are_enough_to_tell_tenants_apart(db: InnoDb) {
     bill(&db.fence().await).await;
     tenant.fence().await;
     db.sql(format!("REVOKE ALL ON * FROM {user}")).await;
-    for table in ["fenced_job_leases", "fenced_job_done"] {
+    for grant in crate::schema::upgrade::roles::GRANTS {
         for db in [&db, &tenant] {
-            db.sql(format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO {user}")).await;
+            db.sql(format!("GRANT {grant} TO {user}")).await;
         }
     }
     let pool = connecting_with::<InnoDb>(format!("USE {}", tenant.name()))

@@ -13,7 +13,7 @@ use super::*;
 
 conformance! { on postgres, pgbouncer, sqlite, mysql, mariadb:
     replicas_install_together,
-    printed_sql_protects_a_running_format_2_service,
+    printed_sql_protects_a_running_service,
     build_reports_unknown_names_and_later_migrations,
     replacing_and_removing_are_explicit,
 }
@@ -35,8 +35,8 @@ async fn replicas_install_together<D: TestDb>(db: D) {
     assert_rejected(db.try_sql(PAY).await);
 }
 
-async fn printed_sql_protects_a_running_format_2_service<D: TestDb>(db: D) {
-    load(&db, 2).await;
+async fn printed_sql_protects_a_running_service<D: TestDb>(db: D) {
+    db.fence().await;
     db.sql(INVOICES).await;
     let unaware = db.verifier(db.pool().clone()).build().await.unwrap();
     let mut owner = open_transaction(&db, &unaware).await;

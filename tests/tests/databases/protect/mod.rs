@@ -24,7 +24,7 @@ use fence_tests::{
 };
 
 use crate::schema::upgrade::{
-    Log, assert_rejected as assert_build_fails, load, pool_with,
+    Log, assert_rejected as assert_build_fails, load_migrated, pool_with,
     roles::{GRANTS, create_user, drop_user},
 };
 

@@ -35,7 +35,7 @@ async fn assert_protected_and_correct(db: &InnoDb) {
 }
 
 async fn migrate_drops_only_the_obsolete_triggers(db: InnoDb) {
-    load(&db, 8).await;
+    load_migrated(&db, 8).await;
     db.sql("CREATE TRIGGER own BEFORE DELETE ON invoices FOR EACH ROW SET @n = 1").await;
     assert_eq!(count_triggers(&db, "BEFORE").await, 4);
     let replica = || warns(verifying(&db, invoices()).migrate(), "may have stored wrong defaults");
@@ -48,7 +48,7 @@ async fn migrate_drops_only_the_obsolete_triggers(db: InnoDb) {
 }
 
 async fn without_migrate_the_service_starts_and_logs_the_sql(db: InnoDb) {
-    load(&db, 8).await;
+    load_migrated(&db, 8).await;
     let log = Log::default();
     log.of(verifying(&db, invoices()).build()).await.unwrap();
     assert_eq!(count_triggers(&db, "BEFORE").await, 3);
@@ -61,13 +61,13 @@ async fn without_migrate_the_service_starts_and_logs_the_sql(db: InnoDb) {
 }
 
 async fn unprotect_drops_them_too(db: InnoDb) {
-    load(&db, 8).await;
+    load_migrated(&db, 8).await;
     db.builder(db.pool().clone()).unprotect(invoices()).build().await.unwrap();
     db.sql(format!("{INSERT}; {PAY}; DELETE FROM invoices")).await;
 }
 
 async fn doctor_lists_them_or_reports_that_they_are_hidden(db: InnoDb) {
-    load(&db, 8).await;
+    load_migrated(&db, 8).await;
     let (user, pool) = create_user(&db, &GRANTS).await;
     let hidden = Fence::builder(pool).doctor().await.unwrap();
     drop_user(&db, &user).await;
@@ -95,7 +95,7 @@ async fn doctor_finds_them_in_another_database(db: InnoDb) {
 }
 
 async fn the_documented_queries_repair_the_wrong_row(db: InnoDb) {
-    load(&db, 8).await;
+    load_migrated(&db, 8).await;
     db.sql("CREATE TABLE other (at timestamp DEFAULT NOW(), n int DEFAULT (1 + 1))").await;
     fenced::<InnoDb>(&protect(&db, invoices()).await, ONE, INSERT).await.unwrap();
     let page = include_str!("../../../../migrations/upgrading.md");

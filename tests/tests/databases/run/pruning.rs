@@ -64,15 +64,6 @@ async fn every_page_of_every_table_is_pruned<D: TestDb>(db: D) {
     for table in ["done", "history", "work"] {
         assert_eq!(count(&db, table).await, 500, "{table}");
     }
-
-    // As in format 2.
-    for table in ["state", "history", "requests", "schedules", "names", "spans", "work", "import"] {
-        db.sql(format!("DROP TABLE fenced_job_{table}")).await;
-    }
-    insert(&db, DONE, [expired(&db, "a", "2020-01-01T00:00:00Z/P1D")]).await;
-    db.sql("UPDATE fenced_job_done SET kept_until = done_at").await;
-    fence_tests::builder(db.pool().clone()).build().await.unwrap().prune().await.unwrap();
-    assert_eq!(count(&db, "done").await, 1, "only the period is kept");
 }
 
 /// Every record is expired, as it is while the clock is far ahead.

@@ -203,6 +203,6 @@ where
     proxy.record();
     assert_eq!(run_due(12).await, 0);
     let sent = proxy.recorded().concat();
-    assert!(sent.contains("fence_read_schedules_and_delays"), "{sent}");
-    assert!(!sent.contains("fence_read_schedule_and_delay"), "{sent}");
+    assert!(sent.contains("fence_read_schedules"), "{sent}");
+    assert!(!sent.replace("fence_read_schedules", "").contains("fence_read_schedule"), "{sent}");
 }

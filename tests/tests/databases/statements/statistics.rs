@@ -24,7 +24,7 @@ async fn assert_bounded<D: TestDb>(fence: &Fence<D::Db>, texts: impl AsyncFn() -
     println!("{} entries after {} runs, then {}", before.len(), 2 * tenants, after.len());
     // Timing decides when a renewal, a batch of releases or pruning first happens.
     let new = Vec::from_iter(after.iter().filter(|it| !before.contains(it)));
-    assert!((30..=200).contains(&after.len()), "{after:#?}");
+    assert!((30..=250).contains(&after.len()), "{after:#?}");
     assert!(after.len() <= before.len() + 15, "{new:#?}");
 }
 

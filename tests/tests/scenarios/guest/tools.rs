@@ -45,7 +45,7 @@ async fn jobs_run_after_a_cleaner_or_a_schema_dump<D: TestDb>(db: D) {
     // While older schedulers can run, the missing row means that the migration was interrupted.
     db.sql("DELETE FROM fenced_job_import").await;
     db.sql("ALTER TABLE fenced_job_state RENAME COLUMN revision_6 TO revision").await;
-    let error = db.fence().await.scheduler().job(pay).run_due().await.unwrap_err();
+    let error = db.builder(db.pool().clone()).build().await.unwrap_err();
     assert!(error.to_string().contains("lacks the row"), "{error}");
 }
 

@@ -19,7 +19,6 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_stale_owner_records_nothing,
     the_database_rejects_a_second_commit,
     the_largest_result_is_stored,
-    only_steps_need_their_table,
 }
 
 async fn a_retry_continues_after_the_last_record<D: TestDb>(db: D) {
@@ -152,23 +151,4 @@ async fn the_largest_result_is_stored<D: TestDb>(db: D) {
         });
         assert_eq!(fence.run(job).await.unwrap_err().to_string(), format!("{} bytes", text.len()));
     }
-}
-
-async fn only_steps_need_their_table<D: TestDb>(db: D) {
-    let fence = fence_with_entries(&db).await;
-    db.sql("DROP TABLE fenced_job_steps; DELETE FROM fenced_job_migrations WHERE version = 7")
-        .await;
-    let job = || {
-        let job = payout::<D, _>(|ctx| Box::pin(async { Ok(debit::<D>(ctx).await?) }));
-        job.work(Work::once("pay").max_attempts(1))
-    };
-    let error = fence.run(job()).await.unwrap_err().to_string();
-    assert!(error.contains("To use steps, apply migration 7"), "{error}");
-    fence.run(token_of(LEASE).work(Work::once("plain").max_attempts(1))).await.unwrap();
-    fence.prune().await.unwrap();
-    assert_eq!(fence.admin().dismiss(&LEASE.parse().unwrap(), None, None, "why").await.unwrap(), 1);
-
-    db.fence().await;
-    fence.run(job()).await.unwrap();
-    assert_eq!(entries(&db).await, ["debit"]);
 }

@@ -13,7 +13,6 @@ conformance! { on postgres, mysql, mariadb:
     work_stays_given_up_after_a_change_of_role,
     work_stays_postponed_after_a_change_of_role,
     a_decision_is_stored_if_the_new_role_comes_late,
-    a_renewal_role_without_the_work_table_still_releases,
     lease_queries_continue_after_a_change_of_role,
     a_denied_scheduler_recovers_with_a_new_role,
 }
@@ -120,7 +119,7 @@ async fn work_stays_given_up_after_a_change_of_role<D: TestDb>(db: D) {
     service.assert_not_retried("unfinished").await;
 }
 
-/// Here the old role is denied only the work table, like a role that is meant only for renewals.
+/// Here the old role is denied only the work table.
 async fn work_stays_postponed_after_a_change_of_role<D: TestDb>(db: D) {
     let service = Service::new(db).await;
     let db = &service.app.db;
@@ -145,17 +144,6 @@ async fn a_decision_is_stored_if_the_new_role_comes_late<D: TestDb>(db: D) {
     service.assert_not_retried("unfinished").await;
 }
 
-async fn a_renewal_role_without_the_work_table_still_releases<D: TestDb>(db: D) {
-    let service = Service::new(db).await;
-    let App { db, fence, lease } = &service.app;
-    let gate = service.start(give_up::<D>).await;
-    service.old_role.revoke(db, "fenced_job_work").await;
-    gate.open();
-    within("the lease is released", fence.released()).await;
-    db.fence().await.run(token_of(lease)).await.unwrap();
-    service.old_role.remove(db).await;
-}
-
 async fn lease_queries_continue_after_a_change_of_role<D: TestDb>(db: D) {
     let service = Service::new(db).await;
     let fence = &service.app.fence;
@@ -172,7 +160,7 @@ async fn a_denied_scheduler_recovers_with_a_new_role<D: TestDb>(db: D) {
     let payout = || app.payout(|_| Box::pin(async { Ok(()) }));
     let scheduler = app.fence.scheduler().poll_interval(Duration::from_millis(20)).job(payout);
     tokio::join!(scheduler.run(), async {
-        let is_denied = async || log::here().iter().any(|line| line.message.contains("GRANT"));
+        let is_denied = async || log::here().iter().any(|line| line.message.contains("denied"));
         eventually("the scheduler is denied", is_denied).await;
         service.change_role().await;
         eventually("the job runs", async || !app.logged("has succeeded").is_empty()).await;

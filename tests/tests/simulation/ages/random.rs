@@ -49,7 +49,7 @@ impl<D: Settable> World<D> {
             let page = self.admin().jobs(&selector).await.unwrap();
             let mut jobs = page.jobs.iter().filter(|it| it.leases > 0 && it.job.is_some());
             let job = jobs.find(|it| it.job.as_deref() != Some(EXPORT)).unwrap();
-            let age = page.oldest_work_age(job).unwrap().as_secs().cast_signed();
+            let age = page.oldest_work_age(job).as_secs().cast_signed();
             let at = self.now();
             let schedule = format!(
                 "SELECT schedule FROM fenced_job_schedules \

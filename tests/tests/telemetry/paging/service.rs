@@ -302,7 +302,6 @@ impl<D: Settable> Service<D> {
 
     async fn sample(&self, previous: Option<&Sample>) -> Sample {
         let page = self.admin.status(&StatusQuery::new()).await.ok();
-        let page = page.filter(|it| it.has_schedules);
         let health = page.map(|it| it.leases.first().map_or(Health::Ok, |lease| lease.health));
         if D::NAME != "postgres" {
             let fails_check = health.is_none_or(Health::needs_operator);

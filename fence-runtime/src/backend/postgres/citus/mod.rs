@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// The empty table whose writes force two-phase commit.
-const TWO_PHASE_TABLE: &str = "fenced_job_citus";
+pub(super) const TWO_PHASE_TABLE: &str = "fenced_job_citus";
 
 statements! {
     FIND_CITUS = "SELECT 1 FROM pg_extension WHERE extname = 'citus'";

@@ -9,7 +9,10 @@ use fence_tests::{
 };
 use sqlx::{Postgres, postgres::PgPoolOptions};
 
-use crate::schema::setup::{KEEPER, POOL, builder, fixes, nothing_is_left, works};
+use crate::schema::{
+    setup::{KEEPER, POOL, builder, fixes, nothing_is_left, works},
+    upgrade::roles::{GRANTS, grant_in},
+};
 
 fence_tests::conformance! { on postgres:
     the_documented_privileges_are_enough,
@@ -20,14 +23,6 @@ fence_tests::conformance! { on postgres:
     a_role_that_only_reads_by_default,
     a_privilege_that_is_revoked_while_a_job_runs,
 }
-
-/// All privileges that a role needs, besides that to connect to the database.
-const GRANTS: [&str; 4] = [
-    "GRANT USAGE ON SCHEMA jobs TO {role}",
-    "GRANT SELECT, INSERT, UPDATE ON jobs.fenced_job_leases TO {role}",
-    "GRANT SELECT, INSERT, DELETE ON jobs.fenced_job_done TO {role}",
-    "GRANT EXECUTE ON ROUTINE jobs.fence_acquire_v1 TO {role}",
-];
 
 /// The role of one test. Roles belong to the server and not to a database, so each test has to drop
 /// its own.
@@ -67,6 +62,15 @@ impl Role {
         db.sql(grant.replace("{role}", &self.name)).await;
     }
 
+    /// All that a role needs, besides the privilege to connect to the database.
+    async fn grant_all(&self, db: &PostgresDb) {
+        let on_tables = GRANTS.map(|it| it.replace(" ON ", " ON jobs."));
+        let others = ["USAGE ON SCHEMA jobs", "EXECUTE ON ROUTINE jobs.fence_acquire_v1"];
+        for grant in on_tables.iter().map(String::as_str).chain(others) {
+            self.grant(db, &format!("GRANT {grant} TO {{role}}")).await;
+        }
+    }
+
     fn fence(&self, db: &PostgresDb) -> fence_runtime::FenceBuilder<Postgres> {
         let options = |who: &str| db.options(who).username(&self.name).password("secret");
         Fence::builder(PgPoolOptions::new().max_connections(2).connect_lazy_with(options(POOL)))
@@ -83,14 +87,11 @@ impl Role {
 
 async fn the_documented_privileges_are_enough(db: PostgresDb) {
     let role = Role::new(&db).await;
-    for grant in GRANTS {
-        role.grant(&db, grant).await;
-    }
+    role.grant_all(&db).await;
     let fence = role.fence(&db).build().await.unwrap();
     works(&fence, "a plain role").await;
     drop(fence);
     // The migrations have already run, so `.migrate()` needs no privilege to create anything.
-    role.grant(&db, "GRANT SELECT ON jobs.fenced_job_migrations TO {role}").await;
     works(&role.fence(&db).migrate().build().await.unwrap(), "a plain role that would migrate")
         .await;
     role.gone(&db).await;
@@ -98,13 +99,8 @@ async fn the_documented_privileges_are_enough(db: PostgresDb) {
 
 async fn each_missing_privilege_is_named(db: PostgresDb) {
     let role = Role::new(&db).await;
-    for grant in GRANTS {
-        role.grant(&db, grant).await;
-    }
+    role.grant_all(&db).await;
     for (revoke, says) in [
-        ("REVOKE SELECT ON jobs.fenced_job_leases FROM {role}", "fenced_job_leases"),
-        ("REVOKE INSERT ON jobs.fenced_job_leases FROM {role}", "fenced_job_leases"),
-        ("REVOKE UPDATE ON jobs.fenced_job_leases FROM {role}", "fenced_job_leases"),
         ("REVOKE ALL ON jobs.fenced_job_leases FROM {role}", "fenced_job_leases"),
         ("REVOKE DELETE ON jobs.fenced_job_done FROM {role}", "fenced_job_done"),
         ("REVOKE ALL ON ROUTINE jobs.fence_acquire_v1 FROM {role}", "fence_acquire_v1"),
@@ -117,12 +113,7 @@ async fn each_missing_privilege_is_named(db: PostgresDb) {
             "{revoke}: {error}"
         );
         nothing_is_left(&db, revoke).await;
-        let fixes = fixes(&error);
-        assert!(
-            fixes.len() == 1 && fixes[0].starts_with("GRANT") && fixes[0].ends_with("TO …"),
-            "{revoke}: {error}"
-        );
-        role.grant(&db, &fixes[0].replace('…', "{role}")).await;
+        db.sql(grant_in(&error)).await;
         let fence =
             role.fence(&db).build().await.unwrap_or_else(|error| panic!("{revoke}: {error}"));
         works(&fence, revoke).await;
@@ -133,13 +124,10 @@ async fn each_missing_privilege_is_named(db: PostgresDb) {
 /// Rows that a role cannot see are leases that nobody holds, and work that nobody has done.
 async fn row_level_security(db: PostgresDb) {
     let role = Role::new(&db).await;
-    for grant in GRANTS {
-        role.grant(&db, grant).await;
-    }
-    role.grant(&db, "GRANT SELECT, INSERT, DELETE ON jobs.fenced_job_receipts TO {role}").await;
-    for table in ["fenced_job_leases", "fenced_job_done", "fenced_job_receipts"] {
+    role.grant_all(&db).await;
+    for table in ["fenced_job_leases", "fenced_job_done", "fenced_job_steps"] {
         db.sql(format!("ALTER TABLE jobs.{table} ENABLE ROW LEVEL SECURITY")).await;
-        let build = async || role.fence(&db).receipts().build().await;
+        let build = async || role.fence(&db).build().await;
         let error = build().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Schema, "{error}");
         let [fix] = &fixes(&error)[..] else { panic!("{error}") };
@@ -152,14 +140,12 @@ async fn row_level_security(db: PostgresDb) {
 
 async fn a_keeper_of_another_role(db: PostgresDb) {
     let role = Role::new(&db).await;
-    role.grant(&db, GRANTS[0]).await;
+    role.grant(&db, "GRANT USAGE ON SCHEMA jobs TO {role}").await;
     let keeper = db.options(KEEPER).username(&role.name).password("secret");
     let error =
         builder(&db).schema("jobs").keeper_options(keeper.clone()).build().await.unwrap_err();
     assert!(error.kind() == ErrorKind::Schema && error.to_string().contains("GRANT"), "{error}");
-    for grant in GRANTS {
-        role.grant(&db, grant).await;
-    }
+    role.grant_all(&db).await;
     let fence = builder(&db).schema("jobs").keeper_options(keeper).build().await.unwrap();
     works(&fence, "a keeper of another role").await;
     drop(fence);
@@ -180,9 +166,7 @@ async fn who_may_not_create_cannot_migrate(db: PostgresDb) {
 /// writes as READ WRITE.
 async fn a_role_that_only_reads_by_default(db: PostgresDb) {
     let role = Role::new(&db).await;
-    for grant in GRANTS {
-        role.grant(&db, grant).await;
-    }
+    role.grant_all(&db).await;
     role.grant(&db, "ALTER ROLE {role} SET default_transaction_read_only = on").await;
     let fence = role.fence(&db).build().await.unwrap();
     works(&fence, "read-only by default").await;
@@ -204,9 +188,7 @@ async fn a_privilege_that_is_revoked_while_a_job_runs(db: PostgresDb) {
     const TTL: std::time::Duration = std::time::Duration::from_secs(2);
     real_time(&db, TTL).await;
     let role = Role::new(&db).await;
-    for grant in GRANTS {
-        role.grant(&db, grant).await;
-    }
+    role.grant_all(&db).await;
     let fence = role.fence(&db).build().await.unwrap();
     let parked = Parked::start(&fence, "revoked", TTL).await;
     role.grant(&db, "REVOKE UPDATE ON jobs.fenced_job_leases FROM {role}").await;
@@ -215,7 +197,7 @@ async fn a_privilege_that_is_revoked_while_a_job_runs(db: PostgresDb) {
         error.contains("no renewal was confirmed in time") && error.contains("permission denied"),
         "{error}"
     );
-    role.grant(&db, GRANTS[1]).await;
+    role.grant_all(&db).await;
     let again = Parked::for_good(&fence, "revoked").await;
     assert_eq!(again.token(), 2);
     renewals(&fence, "revoked", 1).await;

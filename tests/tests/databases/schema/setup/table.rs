@@ -85,7 +85,7 @@ async fn mended(db: &PostgresDb, what: &str) -> Fence<Postgres> {
 }
 
 async fn a_missing_table<D: TestDb>(db: D) {
-    let error = refused(&db, &["no table", "fenced_job_leases", "run the migrations"]).await;
+    let error = refused(&db, &["no table", "fenced_job_leases", "run `fence migrate`"]).await;
     assert!(fixes(&error).iter().any(|fix| fix == ".migrate()"), "{error}");
     works(&builder(&db).migrate().build().await.unwrap(), "after the fix").await;
 }
@@ -257,8 +257,10 @@ async fn a_table_that_was_made_by_hand(db: SqliteFile) {
     }
     for (columns, strict, says) in cases {
         let db = db.another().await;
-        let done = &migrate::steps::<Sqlite>(None, "").unwrap()[2];
-        db.sql(format!("CREATE TABLE fenced_job_leases ({columns}) {strict}; {}", done.sql)).await;
+        for step in &migrate::steps::<Sqlite>(None, "").unwrap()[1..] {
+            db.sql(&step.sql).await;
+        }
+        db.sql(format!("CREATE TABLE fenced_job_leases ({columns}) {strict}")).await;
         let error = refused(&db, &["fenced_job_leases", &says]).await;
         let fixes = fixes(&error);
         assert_eq!(fixes.len(), 1, "{error}");

@@ -10,7 +10,10 @@ use fence_tests::{
 };
 use sqlx::Postgres;
 
-use super::{assert_continues, assert_migrated, assert_rejected, builder, fixture, load, schema};
+use super::{
+    assert_continues, assert_migrated, assert_rejected, builder, fixture, load, load_migrated,
+    schema,
+};
 
 conformance! { on postgres, mysql, mariadb: the_manual_moves_a_service_to_another_schema }
 
@@ -36,9 +39,9 @@ async fn a_dump_opens_under_another_name<D: TestDb>(db: D) {
 }
 
 async fn a_renamed_schema_is_rejected_and_repaired(db: PostgresDb) {
-    load(&db, 2).await;
+    load_migrated(&db, 2).await;
     db.sql("ALTER SCHEMA public RENAME TO \"Copy ü-1\"; CREATE SCHEMA public").await;
-    load(&db, 2).await;
+    load_migrated(&db, 2).await;
     let copy = || builder(&db).schema("Copy ü-1");
     assert_rejected(copy(), "uses \"public\".fenced_job_").await;
     // Each does the same new work once.

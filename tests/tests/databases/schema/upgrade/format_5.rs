@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fence_runtime::{
-    Admin, Backend, Error, ErrorKind, Fence, FenceCtx, LeaseName, Protect, RunError, Work,
+    Admin, Backend, Error, Fence, FenceCtx, LeaseName, Protect, RunError, Work,
     admin::{HistoryOutcome, HistoryQuery, StatusQuery},
     fenced_job,
 };
@@ -18,30 +18,14 @@ use fence_tests::{
 use jiff::Timestamp;
 use sqlx::AssertSqlSafe;
 
-use super::{assert_continues, assert_migrated, assert_rejected, builder, lines, load};
+use super::{assert_continues, assert_migrated, builder, lines, load};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     it_continues_after_migrating,
-    only_plain_jobs_run_without_migrating,
 }
 
 /// Each is named after its state in the fixture.
 const TENANTS: [&str; 5] = ["failed", "given_up", "open", "requested", "succeeded"];
-
-async fn only_plain_jobs_run_without_migrating<D: TestDb>(db: D) {
-    load(&db, 5).await;
-    let fence = builder(&db).build().await.unwrap();
-    assert_continues(&db, &fence, 5).await;
-    assert_history(&fence.admin()).await;
-    let error = fence.admin().status(&StatusQuery::new()).await.unwrap_err();
-    assert!(error.kind() == ErrorKind::Schema && error.to_string().contains("migration 8"));
-    assert!(fence.run(export()).await.unwrap_err().to_string().contains("migration 8"));
-    assert_rejected(builder(&db).history(Duration::from_hours(24)), "migration 8").await;
-    assert_eq!(db.int("SELECT count(*) FROM fenced_job_migrations").await, 6);
-
-    builder(&db).migrate().build().await.unwrap();
-    assert_eq!(fence.run(export()).await.unwrap(), Some(2));
-}
 
 async fn it_continues_after_migrating<D: TestDb>(db: D) {
     let db = &db;

@@ -1,5 +1,5 @@
-//! Format 8 opens with all its rows, its work continues, and its table stays protected. Each test
-//! runs with and without `.migrate()`. `fixtures/README.md` describes the rows.
+//! Format 8 opens with all its rows, its work continues, and its table stays protected.
+//! `fixtures/README.md` describes the rows.
 
 use std::time::Duration;
 
@@ -76,32 +76,24 @@ const WRITES: [&str; 3] = [
 ];
 
 async fn it_opens_whole<D: TestDb>(db: D) {
-    for migrates in [false, true] {
-        let db = db.another().await;
-        let admin = open(&db, 8, migrates).await.admin();
-        if migrates {
-            assert_migrated(&db).await;
-        }
-        assert_eq!(unfinished(&admin).await, UNFINISHED);
-        let status = status(&admin).await;
-        assert!(status == STATUS, "{status}");
-        let history = history(&admin).await;
-        assert!(history == HISTORY, "{history}");
-        let names = ["two_names bill export", "two_names export bill"];
-        assert_eq!(lines(&db, LIVE_NAMES).await, names);
-    }
+    let admin = open(&db, 8).await.admin();
+    assert_migrated(&db).await;
+    assert_eq!(unfinished(&admin).await, UNFINISHED);
+    let status = status(&admin).await;
+    assert!(status == STATUS, "{status}");
+    let history = history(&admin).await;
+    assert!(history == HISTORY, "{history}");
+    let names = ["two_names bill export", "two_names export bill"];
+    assert_eq!(lines(&db, LIVE_NAMES).await, names);
 }
 
 async fn only_owed_work_continues_after_its_step<D: TestDb>(db: D) {
-    for migrates in [false, true] {
-        let db = db.another().await;
-        let fence = open(&db, 8, migrates).await;
-        let leases = ["completed", "failed"];
-        run_due(&fence, &leases, MAX_ATTEMPTS).await;
-        assert_eq!(lines(&db, NEW_EFFECTS).await, ["failed done old", "once:failed done old"]);
-        assert_eq!(lines(&db, BILLED_IN_2024).await, leases);
-        assert_eq!(unfinished(&fence.admin()).await, UNFINISHED[1..]);
-    }
+    let fence = open(&db, 8).await;
+    let leases = ["completed", "failed"];
+    run_due(&fence, &leases, MAX_ATTEMPTS).await;
+    assert_eq!(lines(&db, NEW_EFFECTS).await, ["failed done old", "once:failed done old"]);
+    assert_eq!(lines(&db, BILLED_IN_2024).await, leases);
+    assert_eq!(unfinished(&fence.admin()).await, UNFINISHED[1..]);
 }
 
 async fn the_table_stays_protected<D: TestDb>(db: D) {
@@ -109,31 +101,25 @@ async fn the_table_stays_protected<D: TestDb>(db: D) {
 }
 
 pub(super) async fn assert_stays_protected<D: TestDb>(db: &D, format: u8) {
-    for migrates in [false, true] {
-        let db = db.another().await;
-        let fence = open(&db, format, migrates).await;
-        for sql in WRITES {
-            let error = db.try_sql(sql).await.unwrap_err();
-            assert!(error.message.contains("needs a fenced transaction"), "{error:?}");
-            let error = fence.run(write("tenant:2:billing", sql)).await.unwrap_err();
-            assert!(error.to_string().contains("needs a fenced transaction"), "{error}");
-            fence.run(write("tenant:1:billing", sql)).await.unwrap();
-            fence.released().await;
-        }
-        assert_eq!(lines(&db, "SELECT * FROM invoices").await, ["2 1 200 238 paid"]);
+    let fence = open(db, format).await;
+    for sql in WRITES {
+        let error = db.try_sql(sql).await.unwrap_err();
+        assert!(error.message.contains("needs a fenced transaction"), "{error:?}");
+        let error = fence.run(write("tenant:2:billing", sql)).await.unwrap_err();
+        assert!(error.to_string().contains("needs a fenced transaction"), "{error}");
+        fence.run(write("tenant:1:billing", sql)).await.unwrap();
+        fence.released().await;
     }
+    assert_eq!(lines(db, "SELECT * FROM invoices").await, ["2 1 200 238 paid"]);
 }
 
-pub(super) async fn open<D: TestDb>(db: &D, format: u8, migrates: bool) -> Fence<D::Db> {
+pub(super) async fn open<D: TestDb>(db: &D, format: u8) -> Fence<D::Db> {
     load(db, format).await;
-    let mut builder = builder(db)
+    let builder = builder(db)
         .protect(Protect::table("invoices").lease("tenant:{tenant}:billing"))
         .response_timeout(LIMIT)
         .default_ttl(Duration::from_hours(1));
-    if migrates {
-        builder = builder.migrate();
-    }
-    builder.build().await.unwrap()
+    builder.migrate().build().await.unwrap()
 }
 
 fn write<DB: Backend>(lease: &str, sql: &'static str) -> Job<'static, DB, (), Error> {

@@ -1,6 +1,8 @@
-//! Formats 1 to 4 open with all their rows.
+//! Formats 1 to 4 open with all their rows, and every format needs its migrations.
 
-use fence_runtime::{Backend, RunError, migrate};
+use std::time::Duration;
+
+use fence_runtime::{Admin, Backend, ErrorKind, RunError, Work, migrate};
 use fence_tests::{conformance, jobs::token_of, servers::TestDb};
 use futures_util::future::try_join_all;
 
@@ -14,8 +16,9 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     format_1_is_converted_by_hand,
     an_interrupted_conversion_resumes,
     format_2_is_upgraded,
-    format_2_works_without_migrating,
-    formats_3_and_4_work_with_and_without_migrating,
+    a_period_that_was_done_without_a_schedule_row_stays_done,
+    formats_3_and_4_are_upgraded,
+    no_earlier_format_is_used_before_it_is_migrated,
 }
 
 #[test]
@@ -93,32 +96,42 @@ async fn format_2_is_upgraded<D: TestDb>(db: D) {
     assert_eq!(db.text(note).await.as_deref(), Some("fence: oldest compatible format 2"));
 }
 
-async fn format_2_works_without_migrating<D: TestDb>(db: D) {
-    load(&db, 2).await;
-    let fence = builder(&db).build().await.unwrap();
-    assert_continues(&db, &fence, 2).await;
-    assert_eq!(db.int("SELECT count(*) FROM fenced_job_migrations").await, 3);
-
-    let plan = || fence.run(token_of("plan").generation(1));
-    let error = plan().await.unwrap_err().to_string();
-    assert!(error.contains("migration 5: build with"), "{error}");
-    builder(&db).migrate().build().await.unwrap();
-    assert_eq!(plan().await.unwrap(), 1);
+/// Up to format 4, and in 0.10.0 without the privileges, `every` stored only a completion record.
+async fn a_period_that_was_done_without_a_schedule_row_stays_done<D: TestDb>(db: D) {
+    let fence = db.fence().await;
+    let yearly = Work::every(Duration::from_hours(365 * 24), Duration::ZERO);
+    fence.run(token_of("plain").work(yearly.clone())).await.unwrap();
+    fence.released().await;
+    for table in ["schedules", "names", "spans", "work"] {
+        db.sql(format!("DELETE FROM fenced_job_{table}")).await;
+    }
+    assert!(db.fence().await.run(token_of("plain").work(yearly)).await.unwrap_err().is_done());
 }
 
-async fn formats_3_and_4_work_with_and_without_migrating<D: TestDb>(db: D) {
-    for (format, migrates) in [(3, false), (3, true), (4, false), (4, true)] {
+async fn formats_3_and_4_are_upgraded<D: TestDb>(db: D) {
+    for format in [3, 4] {
         let db = db.another().await;
         load(&db, format).await;
-        if migrates {
-            builder(&db).migrate().build().await.unwrap();
-            assert_migrated(&db).await;
-        }
-        let fence = builder(&db).build().await.unwrap();
+        let fence = builder(&db).migrate().build().await.unwrap();
+        assert_migrated(&db).await;
         assert_continues(&db, &fence, format).await;
         if format == 4 {
             let run = fence.run(token_of("plan").generation(6)).await;
             assert!(matches!(&run, Err(RunError::Superseded(by)) if by.highest == 7), "{run:?}");
+        }
+    }
+}
+
+async fn no_earlier_format_is_used_before_it_is_migrated<D: TestDb>(db: D) {
+    for format in 2..=9 {
+        let db = db.another().await;
+        load(&db, format).await;
+        let of_fence = builder(&db).build().await.unwrap_err();
+        let of_admin = Admin::builder(db.pool().clone()).build().await.unwrap_err();
+        assert_eq!(builder(&db).doctor().await.unwrap().errors, [of_fence.to_string()]);
+        for error in [of_fence, of_admin] {
+            assert_eq!(error.kind(), ErrorKind::Schema, "{error}");
+            assert!(error.to_string().contains("run `fence migrate`"), "{error}");
         }
     }
 }

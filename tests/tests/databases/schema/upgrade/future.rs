@@ -2,7 +2,7 @@
 
 use fence_tests::{conformance, servers::TestDb};
 
-use super::{assert_continues, assert_migrated, assert_rejected, builder, load};
+use super::{assert_continues, assert_migrated, assert_rejected, builder, load, load_migrated};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     newer_migrations_are_left_alone,
@@ -33,7 +33,7 @@ async fn newer_migrations_are_left_alone<D: TestDb>(db: D) {
     assert_continues(&db, &fence, 2).await;
 }
 
-pub(super) async fn require_format<D: TestDb>(db: &D, format: u32) {
+async fn require_format<D: TestDb>(db: &D, format: u32) {
     let note = format!("'fence: oldest compatible format {format}'");
     db.sql(match D::NAME {
         "sqlite" => format!(
@@ -46,7 +46,7 @@ pub(super) async fn require_format<D: TestDb>(db: &D, format: u32) {
 }
 
 async fn an_incompatible_format_is_rejected<D: TestDb>(db: D) {
-    load(&db, 2).await;
+    load_migrated(&db, 2).await;
     require_format(&db, 3).await;
     builder(&db).build().await.unwrap();
     require_format(&db, 100).await;
@@ -70,7 +70,7 @@ async fn wider_columns_are_accepted<D: TestDb>(db: D) {
         }
     })
     .await;
-    let fence = builder(&db).build().await.unwrap();
+    let fence = builder(&db).migrate().build().await.unwrap();
     assert_continues(&db, &fence, 2).await;
     assert_eq!(fence.run(fence_tests::jobs::token_of("new")).await.unwrap(), 1);
 }

@@ -1,44 +1,53 @@
 //! The import of format 6: interrupted, concurrent, unfinished, and with damaged rows.
 
-use std::{process::Stdio, time::Duration};
-
-use fence_runtime::{
-    Admin, Backend, Error, ErrorKind, LeaseName,
-    admin::{Health, Selector, StatusQuery, UnfinishedQuery},
+use std::{
+    fmt::Debug,
+    mem::replace,
+    process::Stdio,
+    sync::{Arc, Mutex},
+    time::Duration,
 };
-use fence_tests::{conformance, cut::cut, jobs::token_of, servers::TestDb, stepper::within};
+
+use fence_runtime::{Admin, Error, ErrorKind, admin::Health};
+use fence_tests::{
+    conformance,
+    cut::cut,
+    servers::TestDb,
+    stepper::{LIMIT, within},
+};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,
     runtime::Handle,
-    sync::Notify,
-    task::block_in_place,
+    sync::mpsc::unbounded_channel,
     time::sleep,
+};
+use tracing::{Event, Subscriber, field::Field, instrument::WithSubscriber};
+use tracing_subscriber::{
+    Layer,
+    layer::{Context, SubscriberExt},
 };
 
 use super::{
-    Log, admin, apply_steps, assert_migrated, builder,
+    Log, admin, apply_steps, assert_migrated, assert_rejected, builder,
     format_6::{UNFINISHED, bill, catch_up, old_rows, unfinished, upgrade},
-    lines, load,
+    lines, load, load_migrated,
     roles::{GRANTS, create_user, drop_user},
-    schedules::assert_scheduler_logs,
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     it_resumes_after_a_crash_in_each_batch,
     it_resumes_after_the_command_is_killed_in_each_batch,
     several_importers_share_it,
-    completion_records_are_pruned_only_after_it,
     a_failed_batch_is_an_error_unless_another_importer_has_stored_it,
-    the_status_waits_for_it,
-    a_scheduler_or_a_run_imports_first,
+    build_finishes_it_and_reports_wait_for_it,
     an_unreadable_row_becomes_a_rejected_job,
     the_sql_can_be_applied_twice,
 }
 
 mod servers {
-    fence_tests::conformance! { on postgres, mysql, mariadb: a_role_that_may_not_import_waits }
-    use super::a_role_that_may_not_import_waits;
+    fence_tests::conformance! { on postgres, mysql, mariadb: a_role_that_may_not_import_is_told }
+    use super::a_role_that_may_not_import_is_told;
 }
 
 mod grants {
@@ -72,6 +81,27 @@ async fn load_many<D: TestDb>(db: &D) {
     apply_steps(db).await;
 }
 
+/// Builds a fence without `.migrate()`. `progress` gets the number of imported rows, at the start
+/// and after each batch.
+async fn import<D: TestDb>(
+    db: &D,
+    progress: impl FnMut(u64) + Send + 'static,
+) -> Result<(), Error> {
+    struct Progress<F>(Mutex<F>);
+    impl<S: Subscriber, F: FnMut(u64) + Send + 'static> Layer<S> for Progress<F> {
+        fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+            event.record(&mut |field: &Field, value: &dyn Debug| {
+                if event.metadata().target() == "fence_runtime::migrate" && field.name() == "rows" {
+                    self.0.lock().unwrap()(format!("{value:?}").parse().unwrap());
+                }
+            });
+        }
+    }
+    fence_tests::log::capture();
+    let subscriber = tracing_subscriber::registry().with(Progress(Mutex::new(progress)));
+    builder(db).response_timeout(LIMIT).build().with_subscriber(subscriber).await.map(drop)
+}
+
 /// The new tables, without random versions and without the time of the import.
 async fn imported<D: TestDb>(db: &D) -> Vec<String> {
     const YEAR_2026: i64 = 1_767_225_600_000_000;
@@ -93,7 +123,7 @@ async fn imported<D: TestDb>(db: &D) -> Vec<String> {
 async fn assert_same_as_one_import<D: TestDb>(db: &D) {
     let other = db.another().await;
     load_many(&other).await;
-    admin(other.pool()).await.import(|_| ()).await.unwrap();
+    import(&other, drop).await.unwrap();
     assert_eq!((db.int(IMPORTED).await, db.int(FINISHED).await), (MANY_ROWS, 1));
     let (found, expected) = (imported(db).await, imported(&other).await);
     found.iter().zip(&expected).for_each(|(found, expected)| assert_eq!(found, expected));
@@ -105,16 +135,17 @@ async fn it_resumes_after_a_crash_in_each_batch<D: TestDb>(db: D) {
     load_many(&db).await;
     let (frozen, mut commits, mut points) = (old_rows(&db).await, vec![0], 1);
     while db.int(FINISHED).await == 0 {
-        let (admin, committed, so_far) = (admin(db.pool()).await, Notify::new(), commits[0]);
-        let progress = |rows| {
-            if rows > so_far {
-                committed.notify_one();
-            }
-        };
+        let so_far = commits[0];
+        let (sender, mut progress) = unbounded_channel();
+        let mut importing = Box::pin(import(&db, move |rows| _ = sender.send(rows)));
         tokio::select! {
             biased;
-            () = committed.notified() => {}
-            ended = cut(points, admin.import(progress)) => ended.unwrap_or(Ok(())).unwrap(),
+            _started = progress.recv() => tokio::select! {
+                biased;
+                _committed = progress.recv() => {}
+                ended = cut(points, importing) => ended.unwrap_or(Ok(())).unwrap(),
+            },
+            ended = &mut importing => ended.unwrap(),
         }
         points += 1 + points / 2;
         let rows = db.int(IMPORTED).await.cast_unsigned();
@@ -173,9 +204,8 @@ async fn progress_at_each_kill<D: TestDb>(db: D) -> Vec<i64> {
 async fn several_importers_share_it<D: TestDb>(db: D) {
     load_many(&db).await;
     let import = async || {
-        let mut progress = Vec::new();
-        admin(db.pool()).await.import(|rows| progress.push(rows)).await.unwrap();
-        assert!(progress.is_sorted(), "{progress:?}");
+        let mut so_far = 0;
+        import(&db, move |rows| assert!(rows >= replace(&mut so_far, rows))).await.unwrap();
         assert_eq!(db.int(FINISHED).await, 1);
     };
     let runtime = Handle::current();
@@ -194,27 +224,29 @@ async fn several_importers_share_it<D: TestDb>(db: D) {
 /// fail without a wait.
 async fn a_failed_batch_is_an_error_unless_another_importer_has_stored_it<D: TestDb>(db: D) {
     load_many(&db).await;
-    let (admin, runtime) = (admin(db.pool()).await, Handle::current());
-    let rename = async |from: &str, to: &str| {
-        db.sql(format!("ALTER TABLE fenced_job_{from} RENAME TO fenced_job_{to}")).await;
-    };
-    rename("requests", "hidden").await;
-    let error = admin.import(|_| ()).await.unwrap_err();
+    rename(&db, "requests", "hidden").await;
+    let error = import(&db, drop).await.unwrap_err();
     assert!(error.to_string().contains("fenced_job_requests"), "{error}");
-    rename("hidden", "requests").await;
+    rename(&db, "hidden", "requests").await;
 
-    let mut progress = Vec::new();
-    let overtake = |rows: u64| {
-        if progress.is_empty() {
-            block_in_place(|| {
-                runtime.block_on(admin.import(|_| ())).unwrap();
-                runtime.block_on(rename("requests", "hidden"));
-            });
-        }
-        progress.push(rows.cast_signed());
+    let (db, runtime) = (Arc::new(db), Handle::current());
+    let mut other = Some(db.clone());
+    let overtake = move |rows| {
+        let Some(db) = other.take_if(|_| rows > 0) else { return };
+        let finish = async {
+            import(&*db, drop).await.unwrap();
+            rename(&*db, "requests", "hidden").await;
+        };
+        let runtime = &runtime;
+        std::thread::scope(|scope| drop(scope.spawn(move || runtime.block_on(finish))));
     };
-    admin.import(overtake).await.unwrap();
-    assert!(matches!(progress[..], [..MANY_ROWS, MANY_ROWS]), "{progress:?}");
+    import(&*db, overtake).await.unwrap();
+    assert_eq!(db.int(IMPORTED).await, MANY_ROWS);
+    db.sql("SELECT 1 FROM fenced_job_hidden").await;
+}
+
+async fn rename<D: TestDb>(db: &D, from: &str, to: &str) {
+    db.sql(format!("ALTER TABLE fenced_job_{from} RENAME TO fenced_job_{to}")).await;
 }
 
 /// The session stands for other importers, which together hold the lock for longer than a lease
@@ -222,8 +254,7 @@ async fn a_failed_batch_is_an_error_unless_another_importer_has_stored_it<D: Tes
 async fn it_outlasts_the_lock_timeout<D: TestDb>(db: D) {
     load(&db, 6).await;
     apply_steps(&db).await;
-    let (admin, mut other, log) =
-        (admin(db.pool()).await, db.connect("other").await, Log::default());
+    let (mut other, log) = (db.connect("other").await, Log::default());
     D::run(&mut other, "BEGIN; UPDATE fenced_job_import SET imported_rows = 0").await.unwrap();
     let unlock = within("the import retries", async {
         while !log.contains("the import could not get a lock") {
@@ -231,47 +262,8 @@ async fn it_outlasts_the_lock_timeout<D: TestDb>(db: D) {
         }
         D::run(&mut other, "COMMIT").await.unwrap();
     });
-    tokio::join!(unlock, async { log.of(admin.import(|_| ())).await.unwrap() });
-    assert_eq!(unfinished(&admin).await, UNFINISHED);
-}
-
-async fn assert_unavailable<DB: Backend>(admin: &Admin<DB>, cause: &str) {
-    let (lease, all) = (&LeaseName::new("given_up").unwrap(), &Selector::all());
-    let errors = [
-        admin.status(&StatusQuery::new()).await.err(),
-        admin.counts(&StatusQuery::new()).await.err(),
-        admin.jobs(all).await.err(),
-        admin.lease(lease).await.err(),
-        admin.unfinished(&UnfinishedQuery::new()).await.err(),
-        admin.trigger(lease, None, "why").await.err(),
-        admin.rerun(lease, None, "2021", "why").await.err(),
-        admin.retry(all, "why", |_| ()).await.err(),
-        admin.dismiss(lease, None, None, "why").await.err(),
-        admin.retire(lease, None, "why").await.err(),
-    ];
-    for (at, error) in errors.into_iter().enumerate() {
-        let names_it =
-            |it: &Error| it.kind() == ErrorKind::Schema && it.to_string().contains(cause);
-        assert!(error.as_ref().is_some_and(names_it), "call {at}: {error:?}");
-    }
-    admin.pause(lease, "why").await.unwrap();
-    admin.resume(lease, "why").await.unwrap();
-}
-
-async fn the_status_waits_for_it<D: TestDb>(db: D) {
-    load(&db, 6).await;
-    let admin = admin(db.pool()).await;
-    assert_unavailable(&admin, "migration 8").await;
-    assert!(admin.import(|_| ()).await.unwrap_err().to_string().contains("migration 8"));
-    apply_steps(&db).await;
-    assert_unavailable(&admin, "import").await;
-    let fence = builder(&db).build().await.unwrap();
-    fence.run(token_of("plain")).await.unwrap();
-
-    let mut progress = Vec::new();
-    admin.import(|rows| progress.push(rows)).await.unwrap();
-    assert_eq!(progress.last(), Some(&22));
-    assert_eq!(unfinished(&admin).await, UNFINISHED);
+    tokio::join!(unlock, async { log.of(builder(&db).build()).await.unwrap() });
+    assert_eq!(unfinished(&admin(db.pool()).await).await, UNFINISHED);
 }
 
 /// Without the import, `failed` would be a new job, and skip the period that it owes.
@@ -281,41 +273,26 @@ async fn assert_retried<D: TestDb>(db: &D) {
     assert_eq!(lines(db, retried).await, ["debit 1", "done 2"]);
 }
 
-async fn a_scheduler_or_a_run_imports_first<D: TestDb>(db: D) {
-    for is_scheduler in [true, false] {
-        let (db, log) = (db.another().await, Log::default());
-        load(&db, 6).await;
-        apply_steps(&db).await;
-        let work = async {
-            let fence = builder(&db).build().await.unwrap();
-            match is_scheduler {
-                true => fence.scheduler().job(|| bill("failed")).stepped().step().await,
-                false => catch_up(&fence).await,
-            }
-        };
-        log.of(within("the job runs", work)).await;
-        assert!(log.contains("fence_runtime::migrate"));
-        assert_retried(&db).await;
-    }
+async fn build_finishes_it_and_reports_wait_for_it<D: TestDb>(db: D) {
+    load_migrated(&db, 6).await;
+    let error = Admin::builder(db.pool().clone()).build().await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Schema && error.to_string().contains("import"), "{error}");
+    assert_eq!(builder(&db).doctor().await.unwrap().errors, [error.to_string()]);
+
+    let fence = builder(&db).build().await.unwrap();
+    assert_eq!(unfinished(&admin(db.pool()).await).await, UNFINISHED);
+    catch_up(&fence).await;
+    assert_retried(&db).await;
 }
 
-async fn a_role_that_may_not_import_waits<D: TestDb>(db: D) {
-    load(&db, 6).await;
-    apply_steps(&db).await;
-    let tables = ["schedules", "names", "spans", "work", "steps"];
-    let own = tables.map(|it| format!("SELECT, INSERT, UPDATE, DELETE ON fenced_job_{it}"));
-    let mut grants = Vec::from_iter(own.iter().map(String::as_str).chain(GRANTS));
-    grants.push("SELECT ON fenced_job_import");
-    grants.push("INSERT ON effects");
-    let (user, pool) = create_user(&db, &grants).await;
-    let fence = fence_tests::builder(pool).build().await.unwrap();
-    assert_scheduler_logs::<D>(&fence, "import").await;
-    let error = fence.run(bill("failed")).await.unwrap_err().to_string();
-    assert!(error.contains("import"), "{error}");
+async fn a_role_that_may_not_import_is_told<D: TestDb>(db: D) {
+    load_migrated(&db, 6).await;
+    let (user, pool) = create_user(&db, &[&GRANTS[..], &["INSERT ON effects"]].concat()).await;
+    assert_rejected(fence_tests::builder(pool.clone()), "run `fence migrate` as their owner").await;
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_schedules").await, 0);
 
-    admin(db.pool()).await.import(|_| ()).await.unwrap();
-    catch_up(&fence).await;
+    upgrade(&db).await;
+    catch_up(&fence_tests::builder(pool).build().await.unwrap()).await;
     assert_retried(&db).await;
     drop_user(&db, &user).await;
 }
@@ -364,7 +341,7 @@ async fn the_sql_can_be_applied_twice<D: TestDb>(db: D) {
         apply_steps(&db).await;
         db.try_sql("SELECT revision FROM fenced_job_state").await.unwrap_err();
         assert_eq!(db.int(FINISHED).await, 0);
-        admin(db.pool()).await.import(|_| ()).await.unwrap();
+        import(&db, drop).await.unwrap();
         let rows = imported(&db).await;
         apply_steps(&db).await;
         upgrade(&db).await;
@@ -376,11 +353,12 @@ async fn the_sql_can_be_applied_twice<D: TestDb>(db: D) {
 async fn the_new_tables_get_the_grants_of_the_old<D: TestDb>(db: D) {
     load(&db, 6).await;
     let tables = "fenced_job_leases, fenced_job_receipts, fenced_job_done, fenced_job_state,
-                  fenced_job_requests, fenced_job_history, fenced_job_steps, effects";
+                  fenced_job_requests, fenced_job_history, fenced_job_steps,
+                  fenced_job_generations, effects";
     let write = format!("SELECT, INSERT, UPDATE, DELETE ON {tables}");
     let (service, pool) = create_user(&db, &[&write]).await;
     let (reader, reading) = create_user(&db, &[&format!("SELECT ON {tables}")]).await;
-    let (plain, _) = create_user(&db, &GRANTS).await;
+    let (plain, _) = create_user(&db, &GRANTS[..3]).await;
     apply_steps(&db).await;
 
     fence_tests::builder(pool).build().await.unwrap().run(bill("rerun")).await.unwrap();
@@ -393,19 +371,4 @@ async fn the_new_tables_get_the_grants_of_the_old<D: TestDb>(db: D) {
         assert_eq!(db.int(granted).await, grants);
         drop_user(&db, &user).await;
     }
-}
-
-/// The fixture's records have expired.
-async fn completion_records_are_pruned_only_after_it<D: TestDb>(db: D) {
-    const RECORDS: &str = "SELECT count(*) FROM fenced_job_done WHERE work_key < '2022'";
-    load(&db, 6).await;
-    let before = db.int(RECORDS).await;
-    apply_steps(&db).await;
-    builder(&db).build().await.unwrap().prune().await.unwrap();
-    assert_eq!(db.int(RECORDS).await, before);
-
-    let fence = upgrade(&db).await;
-    fence.run(bill("failed")).await.unwrap();
-    fence.prune().await.unwrap();
-    assert!(db.int(RECORDS).await < before);
 }

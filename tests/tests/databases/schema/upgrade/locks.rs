@@ -1,7 +1,5 @@
 //! Migrating beside running jobs and other migrations.
 
-use std::time::Duration;
-
 use fence_runtime::{Fence, TxOptions};
 use fence_tests::{
     app::eventually,
@@ -9,27 +7,22 @@ use fence_tests::{
     owner::{Act, FOR_GOOD, Owner},
     parked::{Parked, renewals},
     servers::{PostgresDb, TestDb},
-    witness,
 };
-use sqlx::{Connection, migrate::Migrate};
+use sqlx::migrate::Migrate;
 
-use super::{Log, assert_migrated, builder, load};
+use super::{Log, assert_migrated, builder, load, load_migrated};
 
 conformance! { on postgres, mysql, mariadb:
     format_2_is_upgraded_beside_a_fenced_transaction,
     ddl_is_retried_and_lets_renewals_pass,
-    a_late_migration_still_waits_for_a_reader,
+    a_migration_waits_for_a_reader,
 }
 
 mod timeouts {
     fence_tests::conformance! { on postgres:
-        a_locked_table_does_not_stop_the_service,
         the_wait_for_another_migration_ignores_session_timeouts,
     }
-    use super::{
-        a_locked_table_does_not_stop_the_service,
-        the_wait_for_another_migration_ignores_session_timeouts,
-    };
+    use super::the_wait_for_another_migration_ignores_session_timeouts;
 }
 
 async fn open_transaction<D: TestDb>(db: &D) -> (Fence<D::Db>, Owner) {
@@ -39,8 +32,9 @@ async fn open_transaction<D: TestDb>(db: &D) -> (Fence<D::Db>, Owner) {
     (fence, owner)
 }
 
+/// The records are still those of format 2, so `.migrate()` applies the later migrations again.
 async fn format_2_is_upgraded_beside_a_fenced_transaction<D: TestDb>(db: D) {
-    load(&db, 2).await;
+    load_migrated(&db, 2).await;
     let (_fence, mut owner) = open_transaction(&db).await;
     builder(&db).migrate().build().await.unwrap();
     assert_migrated(&db).await;
@@ -50,7 +44,7 @@ async fn format_2_is_upgraded_beside_a_fenced_transaction<D: TestDb>(db: D) {
 
 /// A column left over from format 1 makes `.migrate()` alter the lease table while it is in use.
 async fn ddl_is_retried_and_lets_renewals_pass<D: TestDb>(db: D) {
-    load(&db, 2).await;
+    load_migrated(&db, 2).await;
     db.sql("ALTER TABLE fenced_job_leases ADD COLUMN seals BIGINT NOT NULL DEFAULT 0").await;
     let (fence, mut owner) = open_transaction(&db).await;
     let parked = Parked::for_good(&fence, "renewed").await;
@@ -67,40 +61,17 @@ async fn ddl_is_retried_and_lets_renewals_pass<D: TestDb>(db: D) {
     parked.end().await;
 }
 
-/// A service can start without migration 8, so that one is retried for only five seconds. Those
-/// must not include the time that it has waited for another replica's migration lock.
-async fn a_late_migration_still_waits_for_a_reader<D: TestDb>(db: D) {
-    witness::real_time(&db, Duration::from_secs(5)).await;
+async fn a_migration_waits_for_a_reader<D: TestDb>(db: D) {
     load(&db, 6).await;
-    let mut other = db.connect("other").await;
-    if D::NAME == "postgres" {
-        other.lock().await.unwrap();
-    } else {
-        let lock = "DO GET_LOCK(CONCAT('fence:', SHA2(CONCAT('`', DATABASE(), '`.'), 224)), 60)";
-        D::run(&mut other, lock).await.unwrap();
-    }
     let mut reader = db.session("reader").await;
     reader.ok("BEGIN; SELECT count(*) FROM fenced_job_state").await;
     let log = Log::default();
     let (built, _) = tokio::join!(log.of(builder(&db).migrate().build()), async {
-        tokio::time::sleep(Duration::from_secs(6)).await;
-        assert!(!log.contains("retrying"), "the migration has not waited for the lock");
-        other.close().await.unwrap();
-        let has_timed_out = async || log.contains("retrying") || log.contains("were skipped");
-        eventually("the DDL times out", has_timed_out).await;
+        eventually("the DDL times out", async || log.contains("retrying")).await;
         reader.ok("COMMIT").await
     });
     built.unwrap();
     assert_migrated(&db).await;
-}
-
-async fn a_locked_table_does_not_stop_the_service(db: PostgresDb) {
-    load(&db, 2).await;
-    let mut vacuum = db.session("vacuum").await;
-    vacuum.ok("BEGIN; LOCK fenced_job_done IN SHARE UPDATE EXCLUSIVE MODE").await;
-    let log = Log::default();
-    log.of(builder(&db).migrate().build()).await.unwrap();
-    assert!(log.contains("migrations were skipped") && log.contains("kept a table locked"));
 }
 
 async fn the_wait_for_another_migration_ignores_session_timeouts(db: PostgresDb) {

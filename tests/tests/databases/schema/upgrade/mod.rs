@@ -2,8 +2,6 @@
 
 #[cfg(feature = "servers")]
 mod copies;
-mod delays;
-mod doctor;
 mod format_5;
 mod format_6;
 mod format_7;
@@ -16,7 +14,6 @@ mod import;
 mod locks;
 pub(crate) mod roles;
 mod rolled_back;
-mod schedules;
 
 use std::{
     io,
@@ -82,6 +79,12 @@ pub(crate) async fn load<D: TestDb>(db: &D, format: u8) {
     if name_is_taken {
         db.use_routines(false).await;
     }
+}
+
+/// Loads a fixture, and applies the later migrations without a fence, which would change triggers.
+pub(crate) async fn load_migrated<D: TestDb>(db: &D, format: u8) {
+    load(db, format).await;
+    apply_steps(db).await;
 }
 
 /// A line for each row, without its NULLs.

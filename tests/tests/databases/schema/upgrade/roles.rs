@@ -1,20 +1,12 @@
 //! Upgrades under limited privileges and restrictive session settings.
 
 use fence_runtime::{Error, Work};
-use fence_tests::{
-    conformance,
-    jobs::{job, token_of},
-    servers::TestDb,
-};
+use fence_tests::{conformance, jobs::job, servers::TestDb};
 use sqlx::{ConnectOptions, Pool};
 
-use super::{
-    Log, assert_continues, assert_migrated, assert_rejected, builder, future::require_format, load,
-    pool_with,
-};
+use super::{assert_continues, assert_migrated, assert_rejected, load, pool_with};
 
 conformance! { on postgres, mysql, mariadb:
-    format_2_privileges_are_enough,
     format_1_needs_a_role_that_may_convert_it,
 }
 
@@ -28,11 +20,30 @@ mod innodb {
     };
 }
 
-pub(crate) const GRANTS: [&str; 3] = [
+/// What a service needs on fence's tables.
+pub(crate) const GRANTS: [&str; 14] = [
     "SELECT, INSERT, UPDATE ON fenced_job_leases",
     "SELECT, INSERT, DELETE ON fenced_job_receipts",
     "SELECT, INSERT, DELETE ON fenced_job_done",
+    "SELECT, INSERT, UPDATE ON fenced_job_generations",
+    "SELECT, INSERT, UPDATE, DELETE ON fenced_job_history",
+    "SELECT, INSERT, DELETE ON fenced_job_steps",
+    "SELECT, INSERT, UPDATE, DELETE ON fenced_job_schedules",
+    "SELECT, INSERT, UPDATE, DELETE ON fenced_job_names",
+    "SELECT, INSERT, UPDATE, DELETE ON fenced_job_spans",
+    "SELECT, INSERT, UPDATE, DELETE ON fenced_job_work",
+    "SELECT ON fenced_job_import",
+    "SELECT, INSERT, UPDATE, DELETE ON fenced_job_live_names",
+    "SELECT, INSERT, DELETE ON fenced_job_delays",
+    "SELECT, INSERT ON fenced_job_period_readers",
 ];
+
+/// The SQL that an error gives for its missing privileges.
+#[track_caller]
+pub(crate) fn grant_in(error: &impl ToString) -> String {
+    let text = error.to_string();
+    text[text.find("GRANT ").unwrap_or_else(|| panic!("no GRANT in: {text}"))..].to_owned()
+}
 
 pub(crate) async fn create_user<D: TestDb>(db: &D, grants: &[&str]) -> (String, Pool<D::Db>) {
     let name = format!("fence_{:016x}", fastrand::u64(..));
@@ -52,33 +63,6 @@ pub(crate) async fn drop_user<D: TestDb>(db: &D, name: &str) {
         db.sql(format!("DROP OWNED BY {name} CASCADE")).await;
     }
     db.sql(format!("DROP USER {name}")).await;
-}
-
-async fn format_2_privileges_are_enough<D: TestDb>(db: D) {
-    load(&db, 2).await;
-    let (user, pool) = create_user(&db, &GRANTS).await;
-    let service = || fence_tests::builder(pool.clone()).receipts();
-    let migrate_warns = async || {
-        let log = Log::default();
-        log.of(service().migrate().build()).await.unwrap();
-        log.contains("migrations were skipped") && log.contains("lacks a privilege")
-    };
-    assert!(migrate_warns().await);
-    db.sql(format!("GRANT SELECT ON fenced_job_migrations TO {user}")).await;
-    assert!(migrate_warns().await);
-    assert_continues(&db, &service().build().await.unwrap(), 2).await;
-
-    builder(&db).migrate().build().await.unwrap();
-    assert!(!migrate_warns().await);
-    let fence = service().build().await.unwrap();
-    let plan = || fence.run(token_of("plan").generation(1));
-    let error = plan().await.unwrap_err().to_string();
-    assert!(error.contains("GRANT SELECT, INSERT, UPDATE ON"), "{error}");
-    db.sql(format!("GRANT SELECT, INSERT, UPDATE ON fenced_job_generations TO {user}")).await;
-    plan().await.unwrap();
-    require_format(&db, 100).await;
-    assert_rejected(service(), "format 100 or later").await;
-    drop_user(&db, &user).await;
 }
 
 async fn format_1_needs_a_role_that_may_convert_it<D: TestDb>(db: D) {

@@ -5,7 +5,6 @@ mod cuts;
 #[cfg(feature = "servers")]
 mod look_up;
 mod rows;
-mod setup;
 mod sqlite;
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! fence's own queries for a job finish even if the job stops polling them.
 
 use fence_runtime::testing::explore;
-use fence_tests::{jobs::token_of, parked::row, stepper::LIMIT};
+use fence_tests::{parked::row, stepper::LIMIT};
 use futures_util::future::maybe_done;
 use sqlx::pool::PoolOptions;
 use tokio::sync::watch;
@@ -11,7 +11,6 @@ use super::*;
 conformance! { on postgres, mysql, mariadb, sqlite:
     a_step_does_not_wait_for_the_branch_that_began_to_load_the_records,
     a_failed_load_of_the_records_is_repeated,
-    a_run_does_not_wait_for_the_run_that_began_to_check_the_tables,
     progress_notes_keep_their_order,
     a_callback_that_blocks_its_worker_can_report_progress,
     a_blocked_callback_does_not_keep_the_process_from_exiting,
@@ -117,21 +116,6 @@ async fn a_failed_load_of_the_records_is_repeated<D: TestDb>(db: D) {
         })
     });
     assert_eq!(fence.run(steps.work(Work::once("a"))).await.unwrap(), 2);
-}
-
-async fn a_run_does_not_wait_for_the_run_that_began_to_check_the_tables<D: TestDb>(db: D) {
-    db.fence().await;
-    db.sql("ALTER TABLE fenced_job_work RENAME TO hidden").await;
-    let (pool, may_connect) = gated_pool::<D>();
-    let pool = pool.connect_lazy_with(db.options("a"));
-    let fence = db.verifier(pool).default_ttl(HOUR).build().await.unwrap();
-    db.sql("ALTER TABLE hidden RENAME TO fenced_job_work").await;
-    let run = |lease| fence.run(token_of(lease).work(Work::once("a").max_attempts(3)));
-    let mut first = pin!(run("first"));
-    poll_until_it_connects(&mut first, &may_connect).await;
-    may_connect.send_replace(true);
-    within("the second run", run("second")).await.unwrap();
-    first.await.unwrap();
 }
 
 /// An unpolled note is stored at once, so it cannot replace a later one when its branch resumes.

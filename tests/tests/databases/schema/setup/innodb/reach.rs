@@ -7,22 +7,18 @@ use fence_tests::{
 };
 use sqlx::{MySql, mysql::MySqlPoolOptions};
 
-use super::{fixes_of, migrated};
-use crate::schema::setup::{KEEPER, POOL, builder, works};
+use super::migrated;
+use crate::schema::{
+    setup::{KEEPER, POOL, builder, works},
+    upgrade::roles::GRANTS,
+};
 
 conformance! { on mysql, mariadb:
     the_documented_privileges_are_enough,
-    each_missing_privilege_is_named,
     a_session_without_a_database,
     the_documented_privileges_to_migrate_are_enough,
     a_schema_by_name,
 }
-
-/// All privileges that a user needs, besides that to connect to the server.
-const GRANTS: [&str; 2] = [
-    "GRANT SELECT, INSERT, UPDATE ON fenced_job_leases TO {user}",
-    "GRANT SELECT, INSERT, DELETE ON fenced_job_done TO {user}",
-];
 
 /// A user of one test, who has only the privileges in [`GRANTS`].
 struct User(String);
@@ -34,7 +30,7 @@ impl User {
         db.sql(format!("CREATE USER '{name}'@'%' IDENTIFIED BY 'Secret-1'")).await;
         let user = Self(format!("'{name}'@'%'"));
         for grant in GRANTS {
-            user.grant(db, grant).await;
+            user.grant(db, &format!("GRANT {grant} TO {{user}}")).await;
         }
         user
     }
@@ -54,30 +50,6 @@ impl User {
 async fn the_documented_privileges_are_enough(db: InnoDb) {
     let user = User::new(&db).await;
     works(&user.build(&db).await.unwrap(), "a plain user").await;
-    user.grant(&db, "DROP USER {user}").await;
-}
-
-async fn each_missing_privilege_is_named(db: InnoDb) {
-    let user = User::new(&db).await;
-    for (revoke, says) in [
-        ("REVOKE SELECT ON fenced_job_leases FROM {user}", "fenced_job_leases"),
-        ("REVOKE INSERT ON fenced_job_leases FROM {user}", "fenced_job_leases"),
-        ("REVOKE UPDATE ON fenced_job_leases FROM {user}", "fenced_job_leases"),
-        ("REVOKE INSERT ON fenced_job_done FROM {user}", "fenced_job_done"),
-    ] {
-        user.grant(&db, revoke).await;
-        let error = user.build(&db).await.map(drop).expect_err(revoke);
-        assert!(
-            error.kind() == ErrorKind::Schema && error.to_string().contains(says),
-            "{revoke}: {error}"
-        );
-        let fix = fixes_of(&error).remove(0);
-        let fix = fix.split('…').next().unwrap();
-        assert!(fix.starts_with("GRANT ") && fix.ends_with(" TO "), "{revoke}: {error}");
-        user.grant(&db, &format!("{fix}{{user}}")).await;
-        let fence = user.build(&db).await.unwrap_or_else(|error| panic!("{revoke}: {error}"));
-        works(&fence, revoke).await;
-    }
     user.grant(&db, "DROP USER {user}").await;
 }
 
@@ -130,7 +102,8 @@ async fn the_documented_privileges_to_migrate_are_enough(db: InnoDb) {
     let name = format!("m{}", db.name());
     db.sql(format!(
         "CREATE USER '{name}'@'%' IDENTIFIED BY 'Secret-1'; \
-         GRANT SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, CREATE VIEW ON `{}`.* TO '{name}'@'%'",
+         GRANT SELECT, INSERT, UPDATE, DELETE, ALTER, CREATE, DROP, CREATE VIEW ON `{}`.* \
+         TO '{name}'@'%'",
         db.name()
     ))
     .await;

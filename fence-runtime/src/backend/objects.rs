@@ -1,0 +1,57 @@
+//! Everything that fence creates, apart from triggers, and the privileges on its tables.
+//!
+//! The start-up check, the GRANT that it prints, and `fence uninstall` all use these lists.
+
+pub(super) struct Table {
+    /// Without the schema and the table prefix.
+    pub(super) name: &'static str,
+    /// What every service needs. Empty if the table may be missing.
+    pub(super) of_service: Privileges,
+    /// What an operator needs for all actions.
+    pub(super) of_operator: Privileges,
+}
+
+type Privileges = &'static [&'static str];
+
+const READ: Privileges = &["SELECT"];
+const ADD: Privileges = &["SELECT", "INSERT"];
+const ADD_AND_UPDATE: Privileges = &["SELECT", "INSERT", "UPDATE"];
+const ADD_AND_DELETE: Privileges = &["SELECT", "INSERT", "DELETE"];
+const DELETE: Privileges = &["SELECT", "DELETE"];
+const WRITE: Privileges = &["SELECT", "INSERT", "UPDATE", "DELETE"];
+
+pub(super) const LEASES: &str = "fenced_job_leases";
+/// The records of `.migrate()`. A service's own migration tool does not create them.
+pub(super) const MIGRATIONS: &str = "fenced_job_migrations";
+
+/// The tables of all databases and formats.
+pub(super) const TABLES: &[Table] = &[
+    table(LEASES, ADD_AND_UPDATE, ADD_AND_UPDATE),
+    table("fenced_job_receipts", ADD_AND_DELETE, READ),
+    table("fenced_job_done", ADD_AND_DELETE, READ),
+    table("fenced_job_generations", ADD_AND_UPDATE, READ),
+    table("fenced_job_history", WRITE, ADD),
+    table("fenced_job_steps", ADD_AND_DELETE, DELETE),
+    table("fenced_job_schedules", WRITE, WRITE),
+    table("fenced_job_names", WRITE, READ),
+    table("fenced_job_spans", WRITE, WRITE),
+    table("fenced_job_work", WRITE, WRITE),
+    table("fenced_job_import", READ, READ),
+    table("fenced_job_live_names", WRITE, DELETE),
+    table("fenced_job_delays", ADD_AND_DELETE, READ),
+    table("fenced_job_period_readers", ADD, READ),
+    optional(MIGRATIONS),
+];
+
+const fn table(name: &'static str, of_service: Privileges, of_operator: Privileges) -> Table {
+    Table { name, of_service, of_operator }
+}
+
+const fn optional(name: &'static str) -> Table {
+    table(name, &[], &[])
+}
+
+/// The names of the tables that every fence needs.
+pub(super) fn in_use() -> impl Iterator<Item = &'static str> {
+    TABLES.iter().filter(|table| !table.of_service.is_empty()).map(|table| table.name)
+}
