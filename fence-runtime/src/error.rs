@@ -27,7 +27,7 @@ pub enum ErrorKind {
     /// [`FenceCtx::complete`](crate::FenceCtx::complete) has already committed and released the
     /// lease. This call wrote nothing.
     Completed,
-    /// An operator has paused the [lease](crate::Fence::pause) or the
+    /// An operator has paused the [lease](crate::Admin::pause) or the
     /// [job](crate::Admin::pause_job): the job or a step was not started.
     Paused,
     /// The fence is [shutting down](crate::Fence::shutdown). The job or a step was not started,

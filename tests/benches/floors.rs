@@ -38,7 +38,7 @@ async fn measure<D: TestDb>(name: &str, db: D) {
     let replica = db.fence().await;
     fill(&db).await;
     let plain = plain_sql(&db).await;
-    replica.raise_floor(&HELD.parse().unwrap(), FLOOR, HOUR).await.unwrap();
+    replica.admin().create_with_floor(&HELD.parse().unwrap(), FLOOR, HOUR, "why").await.unwrap();
     let held = Parked::renewed_every(&replica, HELD, HOUR, RENEWAL_INTERVAL).await;
 
     let admin = Admin::builder(db.pool_as("operator", 2)).build().await.unwrap();

@@ -23,6 +23,7 @@ pub mod app;
 pub mod citus;
 pub mod cut;
 pub mod jobs;
+mod leases;
 pub mod log;
 pub mod owner;
 pub mod parked;
@@ -40,6 +41,8 @@ pub mod witness;
 
 use fence_runtime::{Backend, Fence, FenceBuilder, Isolation};
 use sqlx::Pool;
+
+pub use self::leases::ReadLeases;
 
 /// A builder at READ COMMITTED. MySQL and MariaDB need a level, because theirs is stricter.
 pub fn builder<DB: Backend>(pool: Pool<DB>) -> FenceBuilder<DB> {

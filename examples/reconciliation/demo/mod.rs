@@ -113,5 +113,6 @@ async fn freeze_without_locks<DB: Dialect>(run: &Run<DB>, worker: &Worker) -> an
 }
 
 async fn lease<DB: Dialect>(run: &Run<DB>) -> anyhow::Result<LeaseStatus> {
-    run.fence.inspect(&LeaseName::new(LEASE)?).await?.context("the lease was never acquired")
+    let report = run.fence.admin().lease(&LeaseName::new(LEASE)?).await?;
+    report.and_then(|it| it.lease).context("the lease was never acquired")
 }

@@ -8,7 +8,7 @@ pub(crate) mod serve;
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
-use fence_runtime::{Fence, LeaseName, LeaseStatus};
+use fence_runtime::{Fence, LeaseName, LeaseStatus, admin::StatusQuery};
 use sqlx::Sqlite;
 use tokio::time::sleep;
 
@@ -78,17 +78,20 @@ impl Demo {
     async fn pause_one(&self) -> anyhow::Result<()> {
         let tenant = "alba";
         let lease = LeaseName::new(format!("tenant:{tenant}:billing"))?;
-        self.fence.pause(&lease, "its prices are being changed").await?;
+        self.fence.admin().pause_unknown_lease(&lease, "its prices are being changed").await?;
         sleep(Duration::from_secs(3)).await;
-        self.fence.resume(&lease).await?;
+        self.fence.admin().resume(&lease, "its prices are changed").await?;
         Ok(self.report.note(format!("billing for {tenant} was paused for 3 s"))?)
     }
 
     /// Removes and returns a replica that is running a job, with a description of its progress.
     async fn take_busy(&mut self) -> anyhow::Result<(Replica, String)> {
         for _ in 0..1000 {
-            let leases = self.fence.leases().await?;
-            let busy = leases.into_iter().find(|lease| lease.remaining.is_some());
+            let leases = self.fence.admin().status(&StatusQuery::new()).await?.leases;
+            let busy = leases
+                .into_iter()
+                .filter_map(|it| it.lease)
+                .find(|lease| lease.remaining.is_some());
             if let Some(LeaseStatus { lease, holder, progress: Some(progress), .. }) = busy {
                 let place = self.replicas.iter().position(|replica| replica.name == holder);
                 let place = place.with_context(|| format!("{holder} is not a replica"))?;

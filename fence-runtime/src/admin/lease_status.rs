@@ -1,4 +1,4 @@
-//! What `inspect` and `leases` return.
+//! The lease table's row in a report.
 
 use std::time::{Duration, SystemTime};
 
@@ -45,7 +45,7 @@ pub struct LeaseStatus {
     /// When a run last succeeded, by the database's clock.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::values::rfc3339"))]
     pub succeeded_at: Option<SystemTime>,
-    /// Why the lease is [paused](crate::Fence::pause), if it is.
+    /// Why the lease is [paused](crate::Admin::pause), if it is.
     pub paused: Option<String>,
 }
 

@@ -68,7 +68,7 @@ pub struct RunHandle<T, E> {
 }
 
 impl<T, E> RunHandle<T, E> {
-    /// The run's lease, for [`Fence::inspect`] or [`Fence::revoke`].
+    /// The run's lease, for the methods of [`Admin`](crate::Admin).
     #[must_use]
     pub fn lease_name(&self) -> &LeaseName {
         &self.lease

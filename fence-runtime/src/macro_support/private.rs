@@ -263,7 +263,7 @@ impl<T: Send> Returnable for T {}
 #[diagnostic::on_unimplemented(
     message = "a fenced job cannot fail with `{Self}`: it does not implement `Display`",
     label = "does not implement `Display`",
-    note = "implement `Display`: `Fence::leases` reports a failed job's error"
+    note = "implement `Display`: the status reports a failed job's error"
 )]
 pub trait Reason: Display {}
 

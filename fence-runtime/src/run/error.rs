@@ -22,7 +22,7 @@ pub enum RunError<E> {
     /// recorded. A job that is superseded after it has started ends with [`RunError::Lost`]
     /// instead.
     Superseded(Superseded),
-    /// The job was skipped because the lease is [paused](crate::Fence::pause), even with `wait`.
+    /// The job was skipped because the lease is [paused](crate::Admin::pause), even with `wait`.
     Paused(Error),
     /// The job was skipped because the fence is [shutting down](crate::Fence::shutdown). This is
     /// normal, and no later job starts either.

@@ -145,7 +145,11 @@ async fn leases_that_change_after_the_selection_are_checked_again<D: TestDb>(db:
     let (mut raise, blocker) = start_blocked_raise(&db).await;
     let mut stale = Owner::start(&db, "web-2", "payout:110").await.unwrap();
     replica.run(token_of("payout:120")).await.unwrap();
-    replica.raise_floor(&"payout:130".parse().unwrap(), FLOOR, HOUR).await.unwrap();
+    replica
+        .admin()
+        .create_with_floor(&"payout:130".parse().unwrap(), FLOOR, HOUR, "why")
+        .await
+        .unwrap();
     let repaired = Parked::for_good(&replica, "payout:130").await;
     blocker.abort().await;
     assert!(raise.wait().await.unwrap().success());

@@ -2,7 +2,9 @@
 
 use anyhow::ensure;
 use fence_runtime::{Error, ErrorKind, Fence, RunError};
-use fence_tests::{fence_program, jobs::job, parked::HOUR, servers::PostgresDb, stepper::within};
+use fence_tests::{
+    ReadLeases, fence_program, jobs::job, parked::HOUR, servers::PostgresDb, stepper::within,
+};
 use sqlx::Postgres;
 use tokio::process::Command;
 
@@ -26,7 +28,7 @@ async fn jobs_stop_after_lost_commits_until_the_floors_are_raised() {
     }
     cluster.command("kill").await;
     eventually("the proxy reaches the new primary", async || {
-        ensure!(replica.leases().await?.len() == LEASES.len());
+        ensure!(replica.lease_statuses().await?.len() == LEASES.len());
         Ok(())
     })
     .await;

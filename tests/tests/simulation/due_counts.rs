@@ -101,7 +101,7 @@ async fn each_waiting_period_is_counted_once(db: SqliteDb) {
     service.admin.resume_job("bill", "why").await.unwrap();
     service.admin.pause(&lease(), "why").await.unwrap();
     assert_eq!(counts(scheduler()).await, "blocked: 3");
-    service.fence.resume(&lease()).await.unwrap();
+    service.fence.admin().resume(&lease(), "why").await.unwrap();
     service.hold_leases().await;
     assert_eq!(counts(scheduler()).await, "contended: 3");
     service.db.expire(LEASE).await;

@@ -161,9 +161,9 @@ async fn what_others_have_changed_counts<D: Settable>(db: D) {
     assert_eq!(state.as_deref(), Some("active"));
     assert_eq!(after(DAY).await, ["03-23 02:00..03-24 02:00"]);
 
-    service.fence.pause(&lease(), "why").await.unwrap();
+    service.fence.admin().pause_unknown_lease(&lease(), "why").await.unwrap();
     assert_eq!(after(DAY).await, NONE);
-    service.fence.resume(&lease()).await.unwrap();
+    service.fence.admin().resume(&lease(), "why").await.unwrap();
     assert_eq!(after(HOUR).await, ["03-24 02:00..03-25 02:00"]);
 
     // That run had waited in a work row, so only this one is remembered.

@@ -20,10 +20,15 @@ impl<D: Settable> World<D> {
     pub async fn operate(&self, op: Op) -> Result<(), String> {
         let (admin, now) = (self.admin(), self.now());
         match op {
-            Op::Pause(tenant, true) => {
-                self.fence_of(0).pause(&self.lease(tenant), "why").await.unwrap()
+            Op::Pause(tenant, true) => self
+                .fence_of(0)
+                .admin()
+                .pause_unknown_lease(&self.lease(tenant), "why")
+                .await
+                .unwrap(),
+            Op::Pause(tenant, false) => {
+                self.fence_of(0).admin().resume(&self.lease(tenant), "why").await.unwrap()
             }
-            Op::Pause(tenant, false) => self.fence_of(0).resume(&self.lease(tenant)).await.unwrap(),
             Op::PauseJob(name) => {
                 let name = if self.bound(name).await == TENANTS { name } else { NAMES[0] };
                 admin.pause_job(name, "why").await.unwrap();

@@ -4,7 +4,7 @@ use fence_runtime::{
     ErrorKind, RunError, Work,
     admin::{Health, HistoryOutcome, HistoryQuery, Selector, StatusQuery},
 };
-use fence_tests::{conformance, jobs::job, log};
+use fence_tests::{ReadLeases, conformance, jobs::job, log};
 
 use crate::{
     clock::Settable,
@@ -42,7 +42,7 @@ async fn the_acquire_checks_the_pause<D: Settable>(db: D) {
     assert_eq!(pause_of("old", Work::unnamed().name("größer")).await, None);
 
     admin.pause_all("all").await.unwrap();
-    fence.pause(&"old".parse().unwrap(), "own").await.unwrap();
+    fence.admin().pause_unknown_lease(&"old".parse().unwrap(), "own").await.unwrap();
     assert!(admin.resume_job("größe", "why").await.unwrap());
     assert!(!admin.resume_job("größe", "why").await.unwrap());
     assert_eq!(pause_of("new", plain()).await.as_deref(), Some("all"));
@@ -51,7 +51,8 @@ async fn the_acquire_checks_the_pause<D: Settable>(db: D) {
     assert_eq!(pause_of("old", plain()).await.as_deref(), Some("own"));
 
     // The rules are no leases.
-    let names = Vec::from_iter(fence.leases().await.unwrap().into_iter().map(|it| it.lease));
+    let names =
+        Vec::from_iter(fence.lease_statuses().await.unwrap().into_iter().map(|it| it.lease));
     assert_eq!(names, ["new", "old"]);
     assert_eq!(admin.counts(&StatusQuery::new()).await.unwrap().total, 2);
     let entries = admin.history(&HistoryQuery::new().job("größe")).await.unwrap().entries;

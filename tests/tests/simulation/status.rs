@@ -104,7 +104,7 @@ async fn a_job_is_monitored_while_any_replica_lists_it<D: Settable>(db: D) {
 
     b.step().await;
     service.wait(DAY).await;
-    service.fence.pause(&"c".parse().unwrap(), "why").await.unwrap();
+    service.fence.admin().pause_unknown_lease(&"c".parse().unwrap(), "why").await.unwrap();
     assert_eq!(names(StatusQuery::new().retired().health(Health::ALL)).await, ["c", "b"]);
     assert_eq!(names(StatusQuery::new().paused()).await, ["c"]);
     let counts = service.admin.counts(&StatusQuery::new()).await.unwrap();

@@ -277,7 +277,7 @@ async fn a_required_job_has_no_extra_run<D: Settable>(db: D) {
 async fn a_paused_job_stores_that_it_is_required<D: Settable>(db: D) {
     let (service, tenants) = (Service::new(db).await, std::sync::Mutex::new(vec![LEASE]));
     service.work(&daily()).await;
-    service.fence.pause(&lease(), "why").await.unwrap();
+    service.fence.admin().pause_unknown_lease(&lease(), "why").await.unwrap();
     service.wait(DAY).await;
     let list = || std::future::ready(anyhow::Ok(tenants.lock().unwrap().clone()));
     let mut replica =

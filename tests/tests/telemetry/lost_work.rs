@@ -148,7 +148,7 @@ async fn each_replica_reports_a_lost_item_and_changes_nothing<D: Settable>(db: D
     assert_eq!(service.rows("leases").await + service.rows("work").await, 0);
 
     let setbacks = service.setbacks();
-    service.fence.raise_floor(&service.lease(), 1000, HOUR).await.unwrap();
+    service.fence.admin().create_with_floor(&service.lease(), 1000, HOUR, "why").await.unwrap();
     service.reload(&mut runner, 3).await;
     assert_eq!((service.reports(), service.setbacks()), ([2, 1], setbacks));
     assert_eq!(service.runs.load(SeqCst), 2);
@@ -261,7 +261,7 @@ async fn a_continuous_job_on_emptied_tables_logs_every_ten_seconds() {
 
     // Only the log is limited, so the job starts as soon as it can.
     let runs = service.runs.load(SeqCst);
-    service.fence.raise_floor(&service.lease(), 1000, HOUR).await.unwrap();
+    service.fence.admin().create_with_floor(&service.lease(), 1000, HOUR, "why").await.unwrap();
     service.step(&mut replica, 1).await;
     assert_eq!(service.runs.load(SeqCst), runs + 1);
 }

@@ -106,7 +106,7 @@ async fn a_success_postponement_pause_or_shutdown_is_no_error() {
         job("span:postpones", |ctx| Box::pin(async { Err(ctx.postpone(HOUR).into()) }));
     fence.run(postpones.work(Work::once("key"))).await.unwrap_err();
     let paused = fence.start(stops("span:paused")).await.unwrap();
-    fence.pause(&"span:paused".parse().unwrap(), "audit").await.unwrap();
+    fence.admin().pause_unknown_lease(&"span:paused".parse().unwrap(), "audit").await.unwrap();
     paused.await.unwrap_err();
     let _stopped = fence.start(stops("span:stopped")).await.unwrap();
     fence.shutdown(Duration::from_secs(60)).await;

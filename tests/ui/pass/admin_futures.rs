@@ -53,6 +53,7 @@ fn check_all<DB: Backend>() {
     check(|| admin().pause_all(any()));
     check(|| admin().pause_job(any(), any()));
     check(|| admin().pause_unknown_job(any(), any()));
+    check(|| admin().pause_unknown_lease(any(), any()));
     check(|| admin().pending_retries(any()));
     check(|| admin().raise_floor(any(), any(), any(), any()));
     check(|| admin().recent_periods(any()));
@@ -71,11 +72,5 @@ fn check_all<DB: Backend>() {
     check(|| admin().unfinished(any()));
     check(|| admin().unfinished_summary(any()));
     check(|| fence().generation(any()));
-    check(|| fence().inspect(any()));
-    check(|| fence().leases());
-    check(|| fence().pause(any(), any()));
-    check(|| fence().raise_floor(any(), any(), any()));
     check(|| fence().reset_generation(any(), any(), any()));
-    check(|| fence().resume(any()));
-    check(|| fence().revoke(any(), any()));
 }

@@ -96,7 +96,7 @@ async fn an_overrun_a_pause_or_a_shutdown_ends_the_wait_for_a_start() {
     let lease = log::lease("pay");
     let run = tokio::spawn(fence.run(token_of(&lease).renew(OFTEN)));
     eventually("the run waits", async || waits(&lease) > 0).await;
-    fence.pause(&LeaseName::new(lease).unwrap(), "outage").await.unwrap();
+    fence.admin().pause_unknown_lease(&LeaseName::new(lease).unwrap(), "outage").await.unwrap();
     assert!(matches!(run.await.unwrap(), Err(RunError::Paused(_))));
 
     let lease = log::lease("pay");

@@ -7,7 +7,7 @@ use fence_runtime::{
     sqlx::{AssertSqlSafe, Executor, PgPool, Postgres},
     testing::assert_fenced,
 };
-use fence_tests::{citus::Citus, log};
+use fence_tests::{ReadLeases, citus::Citus, log};
 use futures_util::future::join_all;
 
 use crate::support::{ROLE, ROWS, Route, WRITES, debit, open, service_role, transfer};
@@ -28,7 +28,7 @@ async fn the_fenced_pool_is_refused() {
         let fence = citus.fence().await;
         let error = fence_tests::pool_owner::PoolOwner::start(&fence, "sync").await.unwrap_err();
         assert!(error.to_string().contains("does not work on Citus"), "{error}");
-        assert!(fence.leases().await.unwrap().is_empty());
+        assert!(fence.lease_statuses().await.unwrap().is_empty());
     }
 }
 

@@ -1,6 +1,7 @@
 //! How a guarded transaction ends, also when its driver cannot tell.
 
 use fence_tests::{
+    ReadLeases,
     app::eventually,
     jobs::token_of,
     proxy::{Mode, Proxy, Route},
@@ -33,7 +34,7 @@ async fn the_write_and_the_completion_commit_together(rig: Rig) {
     let twice = payout(|ctx, _| {
         Box::pin(async move {
             pay(ctx, client).await?;
-            let released = rig.fence.inspect(ctx.lease_name()).await?.unwrap();
+            let released = rig.fence.lease_status(ctx.lease_name()).await?.unwrap();
             assert_eq!((released.remaining, released.outcome.unwrap()), (None, "succeeded".into()));
             assert_eq!(kind(&pay(ctx, client).await), Some(ErrorKind::Completed));
             // The session has neither the marker of the lease nor a timeout.
@@ -109,7 +110,7 @@ async fn a_receipt_outlives_takeovers(rig: Rig) {
             Box::pin(async move {
                 let paid = ctx.guarded(async |guard| {
                     client.transaction(vec![Sql(guard.sql()), Pay(floor)]).await?;
-                    other.raise_floor(ctx.lease_name(), floor, HOUR).await?;
+                    other.admin().create_with_floor(ctx.lease_name(), floor, HOUR, "why").await?;
                     other.run(token_of(LEASE)).await?;
                     Err::<(), _>(anyhow::anyhow!("the response was lost"))
                 });

@@ -75,7 +75,8 @@ fn copying<'j>(meanwhile: impl Future<Output = ()> + Send + 'j) -> Payout<'j> {
 async fn a_revocation_ends_the_copy_of_a_fenced_transaction(db: PostgresDb) {
     let rig = Rig::new(db, Driver::Tokio).await;
     let frozen = copying(async {
-        let revoked = rig.fence.revoke(&LEASE.parse().unwrap(), Duration::from_secs(30)).await;
+        let revoked =
+            rig.fence.admin().revoke(&LEASE.parse().unwrap(), Duration::from_secs(30), "why").await;
         assert_eq!(revoked.unwrap(), Revocation::Complete { fence_token: 2 });
     });
     rig.fence.run(frozen).await.unwrap_err();
@@ -98,7 +99,7 @@ async fn without_the_privilege_the_status_names_the_session(db: PostgresDb) {
         let stalled = "query LIKE 'COPY%' AND state_change < now() - interval '5 seconds'";
         let session = rig.session_where(stalled).await;
         assert_eq!(blockers().await, [0_i64; 0], "the lease is still held");
-        let revoked = other.revoke(&lease, Duration::ZERO).await.unwrap();
+        let revoked = other.admin().revoke(&lease, Duration::ZERO, "why").await.unwrap();
         assert_eq!(revoked, Revocation::Draining { fence_token: 1 });
         assert!(other.run(token_of(LEASE)).await.unwrap_err().is_contended());
         assert_eq!(blockers().await, [session]);

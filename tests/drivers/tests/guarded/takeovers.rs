@@ -23,7 +23,7 @@ async fn a_stale_owner_is_rejected(rig: Rig) {
     let (rig, other) = (&rig, &rig.db.fence().await);
     let stale = payout(|ctx, _| {
         Box::pin(async move {
-            other.revoke(ctx.lease_name(), HOUR).await?;
+            other.admin().revoke(ctx.lease_name(), HOUR, "why").await?;
             other.run(rig.correct().await).await.unwrap();
             // The successor's record alone would reject a completion, so this is a plain guard.
             let mut client = rig.client().await;

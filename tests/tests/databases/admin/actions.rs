@@ -38,7 +38,6 @@ async fn actions_need_a_known_lease_and_are_recorded<D: TestDb>(db: D) {
     admin.revoke(&a, WAIT, why).await.unwrap();
     admin.create_with_floor(&name("b"), 70, WAIT, why).await.unwrap();
     assert_eq!(rig.db.fence_token("b").await, 70);
-    rig.fence.pause(&a, "not recorded").await.unwrap();
 
     let entries = rig.entries(HistoryQuery::new()).await;
     let kinds: Vec<_> = entries.iter().map(|entry| entry.outcome).collect();
@@ -107,7 +106,7 @@ async fn a_fence_with_history_records_runs_and_its_own_actions<D: TestDb>(db: D)
     );
 
     fence.admin().retire(&a, None, "why").await.unwrap();
-    fence.pause(&a, "why").await.unwrap();
+    fence.admin().pause(&a, "why").await.unwrap();
     assert_eq!(rig.report("a").await.health, Health::Paused);
     let mut kinds: Vec<_> =
         rig.entries(HistoryQuery::new()).await.iter().map(|it| it.outcome).collect();

@@ -1,6 +1,6 @@
 //! Pages of the history, and the outcome of runs that recorded none.
 
-use fence_runtime::admin::HistoryOutcome::{Failed, Lost, Revoked, Running};
+use fence_runtime::admin::HistoryOutcome::{Failed, Lost, Revoke, Revoked, Running};
 
 use super::*;
 
@@ -16,10 +16,11 @@ async fn an_open_run_follows_its_lease<D: TestDb>(db: D) {
         rig.run(lease, "fence_token=2").await;
     }
     rig.run("revoked", "id='earlier'").await;
-    rig.fence.revoke(&name("revoked"), WAIT).await.unwrap();
+    rig.fence.admin().revoke(&name("revoked"), WAIT, "why").await.unwrap();
     let entries = rig.entries(HistoryQuery::new().limit(1)).await;
     let ends: Vec<_> = entries.iter().map(|it| (it.outcome, it.ended_at.is_some())).collect();
-    assert_eq!(ends, [(Revoked, true), (Lost, false), (Running, false), (Lost, true)]);
+    assert_eq!(ends[0], (Revoke, false));
+    assert_eq!(ends[1..], [(Revoked, true), (Lost, false), (Running, false), (Lost, true)]);
     assert_eq!(rig.entries(HistoryQuery::new().outcomes(&[Lost])).await.len(), 2);
 }
 

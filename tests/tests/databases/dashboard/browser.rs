@@ -92,7 +92,7 @@ async fn an_operator_searches_pauses_and_reruns() {
     // The page refreshes by itself. A link keeps the focus when its row moves to the top.
     browser.click(".top a[href*=search]", "3 of 3").await;
     browser.run("document.querySelector('a.name[href*=cedar]').focus()").await;
-    fence.pause(&"billing:cedar".parse().unwrap(), "audit").await.unwrap();
+    fence.admin().pause_unknown_lease(&"billing:cedar".parse().unwrap(), "audit").await.unwrap();
     browser.shows("Paused: audit").await;
     browser.until("document.activeElement === document.querySelector('a.name')").await;
 

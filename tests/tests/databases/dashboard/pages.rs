@@ -193,7 +193,12 @@ async fn an_outage_shows_a_message_until_the_database_is_back<D: TestDb>(db: D)
 where
     ConnectOptionsOf<D::Db>: Route,
 {
-    db.fence().await.pause(&"a".parse().unwrap(), "bank closed").await.unwrap();
+    db.fence()
+        .await
+        .admin()
+        .pause_unknown_lease(&"a".parse().unwrap(), "bank closed")
+        .await
+        .unwrap();
     let (proxy, options) = Proxy::before(&db, "dashboard").await;
     let admin =
         Admin::builder(sqlx::Pool::<D::Db>::connect_lazy_with(options)).build().await.unwrap();

@@ -110,7 +110,7 @@ async fn a_batch_behind_the_demotion_costs_no_attempt(db: &InnoDb) {
     let (proxy, builder) = Proxy::before_pool(db, 1).await;
     let fence = builder.default_ttl(HOUR).build().await.unwrap();
     let (lease, work) = ("batch".parse().unwrap(), crate::schedule::yearly().max_attempts(1));
-    fence.pause(&lease, "until it is registered").await.unwrap();
+    fence.admin().pause_unknown_lease(&lease, "until it is registered").await.unwrap();
     let scheduler = fence.scheduler().poll_interval(Duration::from_millis(20));
     tokio::spawn(scheduler.job(move || token_of("batch").work(work.clone())).run());
     let is_one = async |sql: &str| eventually(sql, async || db.int(sql).await == 1).await;

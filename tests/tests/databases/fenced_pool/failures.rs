@@ -75,7 +75,7 @@ async fn a_missing_grant_fails_an_attempt_and_names_the_session<D: TestDb>(db: D
     };
     assert!(error.to_string().contains(grant), "{error}");
 
-    let error = new.revoke(&LEASE.parse().unwrap(), SHORT_WAIT).await.unwrap_err();
+    let error = new.admin().revoke(&LEASE.parse().unwrap(), SHORT_WAIT, "why").await.unwrap_err();
     let message = error.to_string();
     assert!(message.contains("the token was raised") && message.contains(grant), "{error}");
 
@@ -305,7 +305,7 @@ async fn fail_and_repeat(db: &PostgresDb, statement: &str, outage: Mode) {
     assert!(error.to_string().contains(r#"and revoke "a", which"#), "{error}");
 
     fence.admin().cancel(&Selector::all(), HOUR, "test").await.unwrap();
-    fence.revoke(&"a".parse().unwrap(), HOUR).await.unwrap();
+    fence.admin().revoke(&"a".parse().unwrap(), HOUR, "why").await.unwrap();
     for (session, _) in &mut runs {
         session.run(WRITE).await.unwrap_err();
     }

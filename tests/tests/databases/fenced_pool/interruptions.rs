@@ -94,7 +94,7 @@ async fn a_job_that_blocks_its_thread_gets_an_error<D: PoolDb>(db: D) {
         let run = tokio::spawn(fence.run(import.fenced_pool().ttl(HOUR).max_runtime(max_runtime)));
         is_started.await.unwrap();
         if is_revoked {
-            fence.revoke(&LEASE.parse().unwrap(), HOUR).await.unwrap();
+            fence.admin().revoke(&LEASE.parse().unwrap(), HOUR, "why").await.unwrap();
         }
         assert!(within("the run ends", run).await.unwrap().unwrap_err().is_lost());
     }

@@ -51,7 +51,7 @@ async fn revoke_and_cancel_drain<D: TestDb>(db: D) {
     for action in ["revoke", "admin revoke", "cancel"] {
         let (a, mut stale) = importing(&db, &fence, action).await;
         match action {
-            "revoke" => _ = fence.revoke(lease, HOUR).await.unwrap(),
+            "revoke" => _ = fence.admin().revoke(lease, HOUR, "why").await.unwrap(),
             "admin revoke" => _ = admin.revoke(lease, HOUR, "test").await.unwrap(),
             _ => {
                 let unit = Selector::all().lease(lease).key(action);
@@ -70,7 +70,10 @@ async fn a_revocation_without_a_wait_drains<D: TestDb>(db: D) {
     let lease = &LEASE.parse().unwrap();
     // A busy server can make the result `Draining`, and the caller then repeats the call.
     eventually("the revocation is complete", async || {
-        matches!(fence.revoke(lease, Duration::ZERO).await.unwrap(), Revocation::Complete { .. })
+        matches!(
+            fence.admin().revoke(lease, Duration::ZERO, "why").await.unwrap(),
+            Revocation::Complete { .. }
+        )
     })
     .await;
     stale.run(WRITE).await.unwrap_err();
@@ -80,7 +83,7 @@ async fn raise_floor_drains<D: TestDb>(db: D) {
     let fence = setup(&db).await;
     let lease = &LEASE.parse().unwrap();
     let (_a, mut stale) = importing(&db, &fence, "first").await;
-    fence.raise_floor(lease, 10, HOUR).await.unwrap();
+    fence.admin().create_with_floor(lease, 10, HOUR, "why").await.unwrap();
     stale.run(WRITE).await.unwrap_err();
 
     let (_b, mut stale) = importing(&db, &fence, "second").await;
@@ -148,7 +151,8 @@ where
         successor
     };
     let lease = LEASE.parse().unwrap();
-    let (revoked, (_b, mut session)) = tokio::join!(operator.revoke(&lease, HOUR), successor);
+    let (revoked, (_b, mut session)) =
+        tokio::join!(async { operator.admin().revoke(&lease, HOUR, "why").await }, successor);
     assert!(matches!(revoked, Ok(Revocation::Complete { .. })), "{revoked:?}");
     stale.run(WRITE).await.unwrap_err();
     session.ok(WRITE).await;
@@ -162,11 +166,14 @@ async fn a_revocation_that_is_draining_ends_no_session<D: TestDb>(db: D) {
     open.ok(Act::Begin(Default::default())).await;
 
     let lease = LEASE.parse().unwrap();
-    let revoked = fence.revoke(&lease, Duration::ZERO).await.unwrap();
+    let revoked = fence.admin().revoke(&lease, Duration::ZERO, "why").await.unwrap();
     assert!(matches!(revoked, Revocation::Draining { .. }));
     stale.ok(WRITE).await;
     open.ok(Act::Rollback).await;
-    assert!(matches!(fence.revoke(&lease, HOUR).await, Ok(Revocation::Complete { .. })));
+    assert!(matches!(
+        fence.admin().revoke(&lease, HOUR, "why").await,
+        Ok(Revocation::Complete { .. })
+    ));
     stale.run(WRITE).await.unwrap_err();
 }
 
@@ -185,7 +192,8 @@ where
         proxy.set(Mode::Pass);
     };
     let lease = LEASE.parse().unwrap();
-    let (revoked, ()) = tokio::join!(operator.revoke(&lease, SHORT_WAIT), recover);
+    let (revoked, ()) =
+        tokio::join!(async { operator.admin().revoke(&lease, SHORT_WAIT, "why").await }, recover);
     assert_eq!(revoked.unwrap(), Revocation::Complete { fence_token: 2 });
 }
 
@@ -199,7 +207,7 @@ async fn a_role_that_cannot_read_the_locks_still_revokes(db: PostgresDb) {
     let pool = PoolOptions::new().connect_lazy_with(login(&db, &user, "first"));
     let operator = db.verifier(pool).build().await.unwrap();
 
-    let revoked = operator.revoke(&lease.parse().unwrap(), HOUR).await.unwrap();
+    let revoked = operator.admin().revoke(&lease.parse().unwrap(), HOUR, "why").await.unwrap();
     assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
     assert!(warnings(&lease).iter().any(|line| line.contains("pg_locks")));
     drop_user(&db, &user).await;

@@ -107,7 +107,7 @@ async fn commits_that_race_the_drain_are_final<D: TestDb>(db: D) {
         let writer = tokio::spawn(async move { while stale.run(&writes).await.is_ok() {} });
         eventually("the session writes", async || db.int(READ).await > before).await;
 
-        fence.revoke(&LEASE.parse().unwrap(), HOUR).await.unwrap();
+        fence.admin().revoke(&LEASE.parse().unwrap(), HOUR, "why").await.unwrap();
         let drained = db.int(READ).await;
         within("the writer fails", writer).await.unwrap();
         assert_eq!(db.int(format!("{READ} FOR UPDATE NOWAIT")).await, drained);
@@ -251,7 +251,8 @@ async fn a_drainer_reads_the_lease_after_the_markers(db: InnoDb) {
         (c, session)
     };
     let lease = LEASE.parse().unwrap();
-    let (revoked, (c, mut session)) = tokio::join!(operator.revoke(&lease, HOUR), successor);
+    let (revoked, (c, mut session)) =
+        tokio::join!(async { operator.admin().revoke(&lease, HOUR, "why").await }, successor);
     revoked.unwrap();
     session.ok(WRITE).await;
     c.end().await.unwrap();

@@ -1,7 +1,7 @@
 //! Where the fenced pool cannot work, the run fails before it acquires its lease.
 
 use fence_runtime::{Error, ErrorKind, RunError};
-use fence_tests::{conformance, jobs::job, pool_owner::PoolOwner, servers::TestDb};
+use fence_tests::{ReadLeases, conformance, jobs::job, pool_owner::PoolOwner, servers::TestDb};
 
 conformance! { on sqlite, pgbouncer: the_option_is_refused_before_the_acquire }
 
@@ -17,7 +17,7 @@ async fn the_option_is_refused_before_the_acquire<D: TestDb>(db: D) {
     let reason = if db.is_pooled() { "a pooler in transaction mode" } else { "on SQLite" };
     assert_eq!(error.kind(), ErrorKind::Config);
     assert!(error.to_string().contains(reason), "{error}");
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
 }
 
 async fn both_calls_name_the_option<D: TestDb>(db: D) {

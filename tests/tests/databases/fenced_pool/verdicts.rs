@@ -32,7 +32,7 @@ async fn ok_is_lost_after_a_helper_has_ignored_a_drain<D: PoolDb>(db: D) {
                     "UPDATE counters SET n = n + 1 WHERE id = 2",
                 ))
                 .await?;
-                operator.revoke(ctx.lease_name(), HOUR).await?;
+                operator.admin().revoke(ctx.lease_name(), HOUR, "why").await?;
                 D::send(&mut conn, WRITE).await.unwrap_err();
                 assert!(!ctx.is_lost(), "the test needs a run that has not noticed");
                 anyhow::Ok(())
@@ -63,7 +63,7 @@ async fn an_error_after_a_drain_is_reported_as_the_loss<D: PoolDb>(db: D) {
     let import = fence.job(LEASE, |ctx| {
         Box::pin(async move {
             let mut conn = ctx.fenced_pool().await?.acquire().await?;
-            operator.revoke(ctx.lease_name(), HOUR).await?;
+            operator.admin().revoke(ctx.lease_name(), HOUR, "why").await?;
             anyhow::Ok(D::send(&mut conn, WRITE).await?)
         })
     });

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use fence_runtime::{Error, ErrorKind, FenceCtx, TxOptions};
 use fence_tests::{
+    ReadLeases,
     app::{RUNS, eventually, on},
     conformance,
     jobs::job,
@@ -172,9 +173,9 @@ async fn every_statement_works_among_thousands(db: InnoDb) {
         })
     }));
     run.await.unwrap();
-    assert_eq!(fence.leases().await.unwrap().len(), ROWS as usize);
+    assert_eq!(fence.lease_statuses().await.unwrap().len(), ROWS as usize);
     let lease = fence_runtime::LeaseName::new(lease(77)).unwrap();
-    let revoked = fence.revoke(&lease, Duration::from_secs(5)).await.unwrap();
+    let revoked = fence.admin().revoke(&lease, Duration::from_secs(5), "why").await.unwrap();
     assert_eq!(revoked, fence_runtime::Revocation::Complete { fence_token: 3 });
 }
 

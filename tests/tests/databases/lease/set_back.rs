@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fence_runtime::{ErrorKind, Fence, LeaseName, Revocation, RunError, TxOptions, migrate};
 use fence_tests::{
+    ReadLeases,
     app::{COMPLETE, RUNS, status},
     conformance,
     jobs::token_of,
@@ -43,9 +44,9 @@ async fn a_floor_is_what_the_next_token_is_above<D: TestDb>(db: D) {
     for (floor, now) in
         [(41, 41), (43, 43), (1000, 1000), (7, 1002), (1002, 1004), (1 << 62, 1 << 62)]
     {
-        let raised = fence.raise_floor(&lease(), floor, WAIT).await.unwrap();
+        let raised = fence.admin().create_with_floor(&lease(), floor, WAIT, "why").await.unwrap();
         assert_eq!(raised, Revocation::Complete { fence_token: now }, "floor {floor}");
-        assert_eq!(fence.inspect(&lease()).await.unwrap().unwrap().remaining, None);
+        assert_eq!(fence.lease_status(&lease()).await.unwrap().unwrap().remaining, None);
         assert_eq!(fence.run(token_of(LEASE)).await.unwrap(), now + 1, "after floor {floor}");
     }
 }
@@ -54,7 +55,7 @@ async fn a_floor_ends_the_holders_term<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let fence = db.fence().await;
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
-    let raised = fence.raise_floor(&lease(), 100, WAIT).await.unwrap();
+    let raised = fence.admin().create_with_floor(&lease(), 100, WAIT, "why").await.unwrap();
     assert_eq!(raised, Revocation::Complete { fence_token: 100 });
     let refused = a.run(Execute(COMPLETE.replace("$1", "{token}"))).await.unwrap_err();
     assert!(
@@ -68,13 +69,14 @@ async fn a_floor_ends_the_holders_term<D: TestDb>(db: D) {
 async fn a_floor_that_makes_no_sense_is_refused<D: TestDb>(db: D) {
     let fence = db.fence().await;
     for floor in [0, -1, i64::MIN, (1 << 62) + 1, i64::MAX] {
-        let error = fence.raise_floor(&lease(), floor, WAIT).await.unwrap_err();
+        let error =
+            fence.admin().create_with_floor(&lease(), floor, WAIT, "why").await.unwrap_err();
         assert!(
             error.kind() == ErrorKind::Config && error.to_string().contains("between 1 and 2⁶²"),
             "{error}"
         );
     }
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
 }
 
 async fn a_floor_waits_for_an_open_fenced_transaction<D: TestDb>(db: D) {
@@ -82,11 +84,12 @@ async fn a_floor_waits_for_an_open_fenced_transaction<D: TestDb>(db: D) {
     let fence = db.fence_as("operator").await;
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
     a.ok(Begin(TxOptions::new())).await;
-    let draining = fence.raise_floor(&lease(), 100, Duration::ZERO).await.unwrap();
+    let draining =
+        fence.admin().create_with_floor(&lease(), 100, Duration::ZERO, "why").await.unwrap();
     assert_eq!(draining, Revocation::Draining { fence_token: 1 });
     a.ok(Sql("UPDATE runs SET status = 'in time'".into())).await;
     a.ok(Commit).await;
-    let raised = fence.raise_floor(&lease(), 100, WAIT).await.unwrap();
+    let raised = fence.admin().create_with_floor(&lease(), 100, WAIT, "why").await.unwrap();
     assert_eq!(raised, Revocation::Complete { fence_token: 100 });
     assert_eq!(a.run(Begin(TxOptions::new())).await.unwrap_err().code, "Lost");
     assert!(a.end().await.unwrap_err().is_lost());
@@ -130,9 +133,14 @@ async fn a_token_that_was_given_out_before_is_noticed<D: TestDb>(db: D) {
             assert!(text.contains("`raise_floor`"), "{accident}: {error}");
         }
         // The run that was refused does not keep the lease.
-        let status = fence.inspect(&lease()).await.unwrap();
+        let status = fence.lease_status(&lease()).await.unwrap();
         assert_eq!(status.and_then(|status| status.remaining), None, "{accident}");
-        db.fence_as("operator").await.raise_floor(&lease(), highest, WAIT).await.unwrap();
+        db.fence_as("operator")
+            .await
+            .admin()
+            .create_with_floor(&lease(), highest, WAIT, "why")
+            .await
+            .unwrap();
         assert_eq!(fence.run(token_of(LEASE)).await.unwrap(), highest + 1, "{accident}");
     }
 }
@@ -141,7 +149,7 @@ async fn a_job_whose_row_is_gone_is_lost<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let fence = db.fence().await;
     for accident in ACCIDENTS {
-        fence.raise_floor(&lease(), 100, WAIT).await.unwrap();
+        fence.admin().create_with_floor(&lease(), 100, WAIT, "why").await.unwrap();
         let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
         happens(&db, accident).await;
         let refused = a.run(Execute(COMPLETE.replace("$1", "{token}"))).await.unwrap_err();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fence_runtime::{Error, ErrorKind, Fence, LeaseName, RunError, TxOptions};
 use fence_tests::{
+    ReadLeases,
     alone::pool_of_one,
     app::eventually,
     conformance,
@@ -381,7 +382,7 @@ async fn a_term_that_runs_out_in_its_own_transaction_is_still_somebodys<D: TestD
     db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", in_time::<D>(soon))).await;
     a.ok(Begin(TxOptions::new())).await;
     let lease = LeaseName::new(LEASE).unwrap();
-    let expired = async || fence.inspect(&lease).await.unwrap().unwrap().remaining.is_none();
+    let expired = async || fence.lease_status(&lease).await.unwrap().unwrap().remaining.is_none();
     eventually("it looks expired", expired).await;
     let RunError::Contended(contended) = fence.run(token_of(LEASE)).await.unwrap_err() else {
         panic!("it is held")

@@ -59,7 +59,11 @@ async fn nothing_but_a_shutdown_ends_it<D: TestDb>(db: D) {
 async fn a_pause_is_told_once<D: TestDb>(db: D) {
     log::capture();
     let (lease, fence) = (log::lease("paused"), db.fence().await);
-    fence.pause(&LeaseName::new(lease.clone()).unwrap(), "bank closed").await.unwrap();
+    fence
+        .admin()
+        .pause_unknown_lease(&LeaseName::new(lease.clone()).unwrap(), "bank closed")
+        .await
+        .unwrap();
     let (mut runs, stopping) = (0, fence.clone());
     let jobs = fence.repeat(Duration::from_millis(1), || {
         runs += 1;
@@ -75,8 +79,8 @@ async fn a_pause_is_told_once<D: TestDb>(db: D) {
         line.message.starts_with("lease paused") || line.message.ends_with("bank closed")
     });
     let levels: Vec<_> = told.map(|line| line.level).collect();
-    // The warning is about a name that nobody has used before.
-    assert_eq!(levels[..3], [Level::WARN, Level::INFO, Level::DEBUG]);
+    // The first line is the action's.
+    assert_eq!(levels[..3], [Level::INFO, Level::INFO, Level::DEBUG]);
 }
 
 async fn a_shutdown_ends_its_pause<D: TestDb>(db: D) {

@@ -20,8 +20,11 @@ async fn session_timeouts_do_not_change_the_wait(db: PostgresDb) {
     for setting in [("statement_timeout", "1h"), ("lock_timeout", "10ms")] {
         let pool = PgPool::connect_lazy_with(db.options("operator").options([setting]));
         let fence = Fence::builder(pool).build().await.unwrap();
-        let revoked =
-            within(setting.0, fence.revoke(&"held".parse().unwrap(), Duration::ZERO)).await;
+        let revoked = within(
+            setting.0,
+            fence.admin().revoke(&"held".parse().unwrap(), Duration::ZERO, "why"),
+        )
+        .await;
         assert_eq!(revoked.expect(setting.0), Revocation::Draining { fence_token: 1 });
     }
 }

@@ -382,8 +382,9 @@ where
             let tx = ctx.begin().await?;
             let (begin, wait) = (Instant::now(), Duration::from_millis(500));
             let (revoked, trips) =
-                setting.counted(setting.fence.revoke(ctx.lease_name(), wait)).await;
-            let most = 3 + begin.elapsed().as_millis() as u64 / 10;
+                setting.counted(setting.fence.admin().revoke(ctx.lease_name(), wait, "why")).await;
+            // The checks before the action and its history entry take up to 15.
+            let most = 18 + begin.elapsed().as_millis() as u64 / 10;
             assert!((3..=most).contains(&trips), "{trips} tries, and {most} are enough");
             tx.rollback().await;
             revoked

@@ -120,7 +120,7 @@ async fn a_skip_names_the_pause<D: Settable>(db: D) {
     service.at("01-01 00:00", daily(2), &[]).await;
     service.at("01-01 03:00", daily(2), &["12-31 02..01-01 02"]).await;
     let name = lease.parse().unwrap();
-    fence.pause(&name, "audit").await.unwrap();
+    fence.admin().pause_unknown_lease(&name, "audit").await.unwrap();
     for day in 2..=4 {
         clock.set(db, &format!("2027-01-0{day} 03:00")).await;
         scheduler(fence).job(|| writing::<D>(lease, daily(2))).stepped().step().await;
@@ -128,7 +128,7 @@ async fn a_skip_names_the_pause<D: Settable>(db: D) {
     assert_eq!(service.logged(Level::WARN, "skipped"), 2);
     assert_eq!(service.logged(Level::WARN, "because the job is paused"), 2);
 
-    fence.resume(&name).await.unwrap();
+    fence.admin().resume(&name, "why").await.unwrap();
     service.at("01-05 03:00", daily(2), &["01-04 02..01-05 02"]).await;
     assert_eq!(service.logged(Level::WARN, "skipped"), 3);
     assert_eq!(service.logged(Level::WARN, "because the job is paused"), 2);

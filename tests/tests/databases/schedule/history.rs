@@ -66,7 +66,7 @@ async fn a_stale_holder_records_no_success<D: TestDb>(db: D) {
             "lost 1" => {
                 drop(db.sql("UPDATE fenced_job_leases SET leased_until = acquired_at").await)
             }
-            _ => drop(b.revoke(&lease.parse().unwrap(), HOUR).await.unwrap()),
+            _ => drop(b.admin().revoke(&lease.parse().unwrap(), HOUR, "why").await.unwrap()),
         }
         b.run(failing::<D>(&lease, work)).await.unwrap_err();
         end.send(()).unwrap();

@@ -7,7 +7,7 @@ use std::{
 
 use fence_runtime::{Error, Fence, Work};
 use fence_tests::{
-    conformance,
+    ReadLeases, conformance,
     jobs::{Job, job},
     parked::HOUR,
     servers::TestDb,
@@ -54,6 +54,6 @@ async fn concurrent_calls_share_the_work<D: TestDb>(db: D) {
     assert!(second.contended > 0 && second.rejected + third.rejected == 0, "{second:?} {third:?}");
     paid.lock().unwrap().sort_unstable();
     assert_eq!(*paid.lock().unwrap(), Vec::from_iter(0..=16));
-    let leases = db.fence().await.leases().await.unwrap();
+    let leases = db.fence().await.lease_statuses().await.unwrap();
     assert!(leases.iter().all(|it| it.remaining.is_none()), "{leases:?}");
 }

@@ -79,7 +79,7 @@ where
         proxy.set(Mode::Pass);
     };
     // On MySQL the first acquire of a name only finds that it has no row.
-    fence.raise_floor(&"alone".parse().unwrap(), 1, HOUR).await.unwrap();
+    fence.admin().create_with_floor(&"alone".parse().unwrap(), 1, HOUR, "why").await.unwrap();
     proxy.mute_at(ACQUIRE);
     tokio::join!(fence.run(job("alone").wait(HOUR)), lose_response()).0.unwrap();
     assert_eq!(rows(&db, RUNS).await, ["succeeded 1"]);

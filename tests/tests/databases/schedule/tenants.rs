@@ -63,7 +63,11 @@ async fn no_failure_stops_another_job<D: TestDb>(db: D) {
         4 => writing::<D>(&lease, Work::unnamed()),
         _ => writing::<D>(&lease, yearly()),
     };
-    fence.pause(&lease.parse().unwrap(), "until the list has failed").await.unwrap();
+    fence
+        .admin()
+        .pause_unknown_lease(&lease.parse().unwrap(), "until the list has failed")
+        .await
+        .unwrap();
     let jobs = scheduler(&fence)
         .reload_interval(POLL)
         .each(list, bill)
@@ -71,7 +75,7 @@ async fn no_failure_stops_another_job<D: TestDb>(db: D) {
         .job(|| writing::<D>("edited", mended.lock().unwrap().clone()));
     tokio::join!(jobs.run(), async {
         eventually("the list fails", async || loads.load(SeqCst) > 3).await;
-        fence.resume(&lease.parse().unwrap()).await.unwrap();
+        fence.admin().resume(&lease.parse().unwrap(), "why").await.unwrap();
         let (admin, invalid) =
             (fence.admin().with_grace_period(Duration::ZERO), "edited".parse().unwrap());
         eventually("the invalid job is overdue", async || {

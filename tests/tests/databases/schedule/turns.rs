@@ -42,11 +42,15 @@ async fn a_hanging_list_leaves_a_slot_and_is_named<D: TestDb>(db: D) {
     let fence = replica(&db, "web-1").await;
     let hangs =
         |n| -> TestJob<D> { job(format!("hangs:{n}"), |_| Box::pin(pending())).work(yearly()) };
-    fence.pause(&LEASE.parse().unwrap(), "until the slots are taken").await.unwrap();
+    fence
+        .admin()
+        .pause_unknown_lease(&LEASE.parse().unwrap(), "until the slots are taken")
+        .await
+        .unwrap();
     let jobs = scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..8), hangs);
     tokio::join!(jobs.job(|| writing::<D>(LEASE, yearly())).run(), async {
         is_logged("2 of 3 slots are held, by closure on hangs:").await;
-        fence.resume(&LEASE.parse().unwrap()).await.unwrap();
+        fence.admin().resume(&LEASE.parse().unwrap(), "why").await.unwrap();
         await_rows(&db, BILLED, &["1"]).await;
         eventually("the status names the cause", async || {
             let page = fence.admin().status(&Default::default()).await.unwrap();
@@ -75,14 +79,18 @@ async fn requests_leave_a_slot<D: TestDb>(db: D) {
         })
         .work(yearly().required(false))
     };
-    fence.pause(&"tenant:5".parse().unwrap(), "until the requests run").await.unwrap();
+    fence
+        .admin()
+        .pause_unknown_lease(&"tenant:5".parse().unwrap(), "until the requests run")
+        .await
+        .unwrap();
     scheduler(&fence).concurrency(3).each(async || anyhow::Ok(0..6), bill).spawn();
     await_rows(&db, BILLED, &["5"]).await;
     for n in 0..5 {
         fence.admin().trigger(&format!("tenant:{n}").parse().unwrap(), None, "why").await.unwrap();
     }
     within("two requests run", started.acquire_many(2)).await.unwrap().forget();
-    fence.resume(&"tenant:5".parse().unwrap()).await.unwrap();
+    fence.admin().resume(&"tenant:5".parse().unwrap(), "why").await.unwrap();
     await_rows(&db, BILLED, &["6"]).await;
     assert_eq!(started.available_permits(), 0);
 }
@@ -223,11 +231,15 @@ async fn a_spawned_job_may_block<D: TestDb>(db: D) {
     let (fence, (release, until)) = (replica(&db, "a").await, mpsc::channel());
     let (blocked, until) = (Arc::new(Semaphore::new(0)), Arc::new(Mutex::new(until)));
     let has_blocked = blocked.clone();
-    fence.pause(&LEASE.parse().unwrap(), "until the other job blocks").await.unwrap();
+    fence
+        .admin()
+        .pause_unknown_lease(&LEASE.parse().unwrap(), "until the other job blocks")
+        .await
+        .unwrap();
     let jobs = scheduler(&fence).job(move || blocking::<D>(&blocked, &until));
     let running = jobs.job(|| writing::<D>(LEASE, yearly())).spawn();
     within("it blocks", has_blocked.acquire()).await.unwrap().forget();
-    fence.resume(&LEASE.parse().unwrap()).await.unwrap();
+    fence.admin().resume(&LEASE.parse().unwrap(), "why").await.unwrap();
     await_rows(&db, BILLED, &["1"]).await;
     drop(release);
     assert!(fence.shutdown(HOUR).await.is_empty());

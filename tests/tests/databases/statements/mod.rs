@@ -14,7 +14,7 @@ use std::{
 };
 
 use fence_runtime::{Error, Fence, TxOptions, Work};
-use fence_tests::{app::eventually, jobs::job, parked::HOUR, servers::TestDb};
+use fence_tests::{app::eventually, jobs::job, parked::HOUR, servers::TestDb, stepper::within};
 use futures_util::future::join_all;
 
 /// Runs a plain job and a scheduled one for each tenant. They end in every way, and differ in every
@@ -57,13 +57,20 @@ async fn run_tenants<D: TestDb>(fence: &Fence<D::Db>, tenants: Range<u64>) {
         for count in (before..).take(tenants.clone().count()) {
             eventually("another tenant starts", async || started.load(Relaxed) > count).await;
         }
+        // The status would add statements of its own.
+        let mut conn = fence.unfenced("the test's observer").acquire().await.unwrap().detach();
         for n in tenants.clone() {
-            eventually("the tenant has run", async || {
-                let status = fence.inspect(&name("yearly", n).parse().unwrap()).await.unwrap();
-                status.is_some_and(|status| status.outcome.is_some())
+            let lease = D::literal(&name("yearly", n));
+            let sql =
+                format!("SELECT count(outcome) FROM fenced_job_leases WHERE lease_name = {lease}");
+            within("the tenant has run", async {
+                while D::run(&mut conn, &sql).await.unwrap().int() == 0 {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
             })
             .await;
         }
+        sqlx::Connection::close(conn).await.unwrap();
         fence.released().await;
     };
     tokio::select! {

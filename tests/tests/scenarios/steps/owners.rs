@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fence_runtime::{ErrorKind, RunError};
 use fence_tests::{
+    ReadLeases,
     app::eventually,
     conformance,
     jobs::half_done,
@@ -63,11 +64,13 @@ async fn a_stale_owner_changes_no_row_at_its_first_step<D: TestDb>(db: D) {
             let next = next.ttl(HOUR).work(work.clone());
             match successor {
                 "is running" => drop(new.start(next).await.unwrap()),
-                "is a revocation" => _ = new.revoke(&lease.parse().unwrap(), HOUR).await.unwrap(),
+                "is a revocation" => {
+                    _ = new.admin().revoke(&lease.parse().unwrap(), HOUR, "why").await.unwrap()
+                }
                 _ => assert_eq!(new.run(next).await.is_ok(), successor == "succeeds"),
             }
             eventually("the successor's end is stored", async || {
-                let status = new.inspect(&lease.parse().unwrap()).await.unwrap().unwrap();
+                let status = new.lease_status(&lease.parse().unwrap()).await.unwrap().unwrap();
                 status.remaining.is_some() == (successor == "is running")
             })
             .await;

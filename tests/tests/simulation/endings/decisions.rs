@@ -4,7 +4,7 @@ use fence_runtime::{
     ErrorKind, RunError,
     admin::{Health, HistoryOutcome, HistoryQuery, Selector},
 };
-use fence_tests::{app::eventually, conformance, parked::HOUR};
+use fence_tests::{ReadLeases, app::eventually, conformance, parked::HOUR};
 
 use super::{Reply::*, *};
 use crate::service::{DAY, billing, daily, lease};
@@ -67,7 +67,7 @@ async fn a_postponement_uses_no_attempt_and_holds_on_all_replicas<D: Settable>(d
         assert_eq!(provider.after(&service, MINUTE * 6 - SECOND, work, false).await, [0; 0]);
         let (health, cause) = service.status(LEASE).await;
         assert!(health == Health::Ok && cause.starts_with("postponed"), "{health} {cause}");
-        assert_eq!(service.fence.inspect(&lease()).await.unwrap().unwrap().remaining, None);
+        assert_eq!(service.fence.lease_status(&lease()).await.unwrap().unwrap().remaining, None);
     }
     // The second failure has the second backoff.
     assert_eq!(provider.after(&service, SECOND, work, false).await, [2]);

@@ -162,7 +162,7 @@ async fn only_a_long_outage_ends_it(db: SqliteDb) {
 
 async fn paused_and_invalid_jobs_do_not_hold_it_up<D: Settable>(db: D) {
     let service = Service::new(db).await;
-    service.fence.pause(&"lease".parse().unwrap(), "why").await.unwrap();
+    service.fence.admin().pause_unknown_lease(&"lease".parse().unwrap(), "why").await.unwrap();
     service.admin.pause_unknown_job("job", "why").await.unwrap();
     let job = |name: &'static str| {
         let job = service.job(name, Work::every(DAY, Duration::ZERO).name(name));

@@ -8,6 +8,7 @@ use fence_runtime::{
     testing::{self, Point},
 };
 use fence_tests::{
+    ReadLeases,
     app::eventually,
     conformance,
     parked::{HOUR, OFTEN},
@@ -136,7 +137,7 @@ async fn the_poll_stops_a_continuous_job<D: Settable>(db: D) {
     };
     service.fence.scheduler().continuous(relay).poll_interval(OFTEN).spawn();
     let is_held = async || {
-        let lease = service.fence.inspect(&lease()).await.unwrap();
+        let lease = service.fence.lease_status(&lease()).await.unwrap();
         lease.is_some_and(|it| it.remaining.is_some())
     };
     eventually("it runs", &is_held).await;

@@ -62,7 +62,7 @@ async fn a_stale_run_that_gives_up_is_not_reported_as_given_up<D: Settable>(db: 
     });
     log::capture();
     let run = service.fence.start(refuses.work(payout().max_attempts(5))).await.unwrap();
-    service.db.fence().await.revoke(&name.parse().unwrap(), MINUTE).await.unwrap();
+    service.db.fence().await.admin().revoke(&name.parse().unwrap(), MINUTE, "why").await.unwrap();
     gate.open();
     run.await.unwrap_err();
     service.fence.released().await;

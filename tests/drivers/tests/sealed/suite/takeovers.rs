@@ -18,7 +18,7 @@ async fn a_stale_owner_is_rejected(db: PostgresDb) {
     let other = &rig.db.fence().await;
     let stale = payout(|ctx, _| {
         Box::pin(async move {
-            other.revoke(ctx.lease_name(), HOUR).await?;
+            other.admin().revoke(ctx.lease_name(), HOUR, "why").await?;
             other.run(rig.correct()).await.unwrap();
             assert_eq!(kind(&rig.pay(ctx).await), Some(ErrorKind::Lost));
             Ok(())

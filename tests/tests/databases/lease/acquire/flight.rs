@@ -134,8 +134,11 @@ async fn postgres_lease_statements_are_read_committed_whatever_the_default() {
         a.end().await.unwrap();
         assert_eq!(db.int(ended::<PostgresDb>()).await, 1, "released");
     }
-    let revoked =
-        fence.revoke(&LeaseName::new("lease").unwrap(), Duration::from_secs(1)).await.unwrap();
+    let revoked = fence
+        .admin()
+        .revoke(&LeaseName::new("lease").unwrap(), Duration::from_secs(1), "why")
+        .await
+        .unwrap();
     assert_eq!(revoked, Revocation::Complete { fence_token: 3 });
 }
 
@@ -181,7 +184,11 @@ mod innodb {
         a.end().await.unwrap();
         gate.ok(InnoDb::CLOSE).await;
         let revoking =
-            Task::start("a", db.view(), async move { fence.revoke(&lease, LIMIT).await });
+            Task::start(
+                "a",
+                db.view(),
+                async move { fence.admin().revoke(&lease, LIMIT, "why").await },
+            );
         is_read_committed(&db, "a revocation").await;
         gate.ok(InnoDb::OPEN).await;
         assert_eq!(revoking.done().await.unwrap(), Revocation::Complete { fence_token: 3 });
@@ -295,7 +302,7 @@ async fn a_revocation_comes_after_the_renewal_in_flight<D: Server>(db: D) {
     let b = db.fence_as("b").await;
     let (mut a, mut gate) = renewal_in_flight(&db).await;
     let revoking = Task::start("b", db.view(), async move {
-        b.revoke(&LeaseName::new("lease").unwrap(), LIMIT).await
+        b.admin().revoke(&LeaseName::new("lease").unwrap(), LIMIT, "why").await
     });
     revoking.blocked().await;
     gate.ok(D::OPEN).await;
@@ -367,7 +374,7 @@ where
     let run = fence.run(token_of::<D::Db>("lease").ttl(LIMIT * 10).wait(LIMIT));
     let run = Task::start("a", db.view(), run);
     eventually("it is acquired", async || db.fence_token("lease").await == 2).await;
-    operator.pause(&LeaseName::new("lease").unwrap(), "why").await.unwrap();
+    operator.admin().pause_unknown_lease(&LeaseName::new("lease").unwrap(), "why").await.unwrap();
     db.expire("lease").await;
     proxy.set(Mode::Cut);
     eventually("its connection is cut", async || db.view().pids("a").await.is_empty()).await;

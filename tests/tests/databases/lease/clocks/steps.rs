@@ -11,6 +11,7 @@ use std::{
 
 use fence_runtime::{LeaseName, TxOptions};
 use fence_tests::{
+    ReadLeases,
     app::{RUNS, status},
     conformance,
     jobs::{job, token_of},
@@ -183,7 +184,7 @@ async fn wherever_it_steps_one_term_at_a_time_can_write<D: TestDb>(db: D) {
             writers.is_empty() || writers == [highest],
             "{writers:?} can write, and {highest} was given out last"
         );
-        let seen = fences[0].inspect(&lease).await.unwrap().unwrap();
+        let seen = fences[0].lease_status(&lease).await.unwrap().unwrap();
         assert_eq!(seen.fence_token, highest);
     }
     for owner in owners {

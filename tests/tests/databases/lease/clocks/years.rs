@@ -4,6 +4,7 @@
 
 use fence_runtime::{Fence, LeaseName};
 use fence_tests::{
+    ReadLeases,
     app::RUNS,
     jobs::token_of,
     owner::{
@@ -73,7 +74,7 @@ async fn whatever_the_server_says_the_time_is(db: PostgresDb) {
         assert!((3_540_000..=3_600_000).contains(&remaining), "{now}: {remaining} ms");
         a.ok(fence_tests::owner::Act::Begin(Default::default())).await;
         a.ok(Commit).await;
-        let seen = fence.inspect(&LeaseName::new(LEASE).unwrap()).await.unwrap().unwrap();
+        let seen = fence.lease_status(&LeaseName::new(LEASE).unwrap()).await.unwrap().unwrap();
         let off = db.int(format!("SELECT extract(epoch FROM '{now}'::timestamptz)::bigint")).await
             - seen.acquired_at.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs() as i64;
         assert!(off.abs() < 600, "{now}: {off} s");

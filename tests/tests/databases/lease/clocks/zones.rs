@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fence_runtime::{Fence, LeaseName};
 use fence_tests::{
+    ReadLeases,
     jobs::token_of,
     owner::{Act::Check, FOR_GOOD, Owner},
     servers::TestDb,
@@ -58,11 +59,11 @@ async fn sessions_a_day_apart_agree<D: TestDb>(db: D) {
     for (n, holder) in fences.iter().enumerate() {
         let mut owner =
             Owner::start_on::<D>(holder, "a", LEASE, FOR_GOOD, db.view()).await.unwrap();
-        let first = fences[0].inspect(&lease).await.unwrap().unwrap();
+        let first = fences[0].lease_status(&lease).await.unwrap().unwrap();
         for other in &fences {
             let error = other.run(token_of(LEASE)).await.unwrap_err();
             assert!(error.is_contended(), "{error}");
-            let seen = other.inspect(&lease).await.unwrap().unwrap();
+            let seen = other.lease_status(&lease).await.unwrap().unwrap();
             let remaining = seen.remaining.unwrap();
             assert!(
                 remaining <= hour && remaining > hour - Duration::from_secs(60),

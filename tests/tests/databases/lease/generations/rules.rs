@@ -65,11 +65,11 @@ async fn done_work_supersedes_once<D: TestDb>(db: D) {
 async fn a_paused_lease_records_the_generation<D: TestDb>(db: D) {
     let (fence, other) = (db.fence().await, db.fence_as("other").await);
     let old = holder(&db, &other, Some(1)).await;
-    fence.pause(&lease(), "audit").await.unwrap();
+    fence.admin().pause_unknown_lease(&lease(), "audit").await.unwrap();
     assert!(matches!(fence.run(plan(2)).await, Err(RunError::Paused(_))));
     assert_lost(old).await;
     assert_eq!(row(&fence, LEASE).await.outcome.as_deref(), Some("superseded"));
-    fence.resume(&lease()).await.unwrap();
+    fence.admin().resume(&lease(), "why").await.unwrap();
     assert_superseded(fence.run(plan(1)).await, 2);
     // Generation 2 has not started, so it still displaces a job that got in first.
     let plain = holder(&db, &other, None).await;

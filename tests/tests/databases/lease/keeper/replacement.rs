@@ -228,7 +228,7 @@ where
     let (proxy, fence) = keeper_behind_proxy(&db).await;
     let before = proxy.connections();
     let parked = Parked::start(&fence, "revoked", HOUR).await;
-    db.fence().await.revoke(&"revoked".parse().unwrap(), HOUR).await.unwrap();
+    db.fence().await.admin().revoke(&"revoked".parse().unwrap(), HOUR, "why").await.unwrap();
     parked.end().await;
     fence.released().await;
     assert_eq!(proxy.connections(), before);

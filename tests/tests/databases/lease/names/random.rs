@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use fence_runtime::{ErrorKind, LeaseName, MAX_NAME_BYTES};
 use fence_tests::{
-    conformance,
+    ReadLeases, conformance,
     jobs::token_of,
     owner::{
         Act::{Check, Execute, Progress},
@@ -107,7 +107,7 @@ async fn each_is_refused_or_kept_apart_from_every_other<D: TestDb>(db: D) {
             owners.push((name, owner));
         }
         let seen: Vec<_> =
-            fence.leases().await.unwrap().into_iter().map(|lease| lease.lease).collect();
+            fence.lease_statuses().await.unwrap().into_iter().map(|lease| lease.lease).collect();
         assert_eq!(seen, names.iter().cloned().collect::<Vec<_>>(), "in the order of their bytes");
         // Every third lease expires and is lost, and no other one.
         for (n, (name, owner)) in owners.iter_mut().enumerate() {
@@ -116,7 +116,7 @@ async fn each_is_refused_or_kept_apart_from_every_other<D: TestDb>(db: D) {
         }
         for (n, (name, mut owner)) in owners.into_iter().enumerate() {
             let there =
-                fence.inspect(&LeaseName::new(name.clone()).unwrap()).await.unwrap().unwrap();
+                fence.lease_status(&LeaseName::new(name.clone()).unwrap()).await.unwrap().unwrap();
             assert_eq!(
                 (&there.lease, there.progress),
                 (name, Some(super::stored(&format!("<{name}>"))))

@@ -2,7 +2,7 @@
 
 use fence_runtime::{Error, LeaseName, RunError};
 use fence_tests::{
-    conformance,
+    ReadLeases, conformance,
     jobs::{job, token_of},
     owner::{
         Act::{Begin, Check, Commit, Progress},
@@ -114,14 +114,16 @@ async fn hostile_names_are_kept_apart<D: TestDb>(db: D) {
         assert_eq!(owner.token(), 1, "{name:?}");
         owners.push(owner);
     }
-    let seen: Vec<_> = fence.leases().await.unwrap().into_iter().map(|lease| lease.lease).collect();
+    let seen: Vec<_> =
+        fence.lease_statuses().await.unwrap().into_iter().map(|lease| lease.lease).collect();
     assert_eq!(seen, names, "in the order of their bytes");
     for (owner, name) in owners.iter_mut().zip(&names) {
         owner.ok(Check).await;
         owner.ok(Begin(Default::default())).await;
         owner.ok(Commit).await;
         owner.ok(Progress(format!("of {name}"))).await;
-        let there = fence.inspect(&LeaseName::new(name.clone()).unwrap()).await.unwrap().unwrap();
+        let there =
+            fence.lease_status(&LeaseName::new(name.clone()).unwrap()).await.unwrap().unwrap();
         assert_eq!(
             (&there.lease, there.progress.unwrap()),
             (name, super::stored(&format!("of {name}")))
@@ -152,6 +154,6 @@ async fn a_hostile_holder_is_only_text<D: TestDb>(db: D) {
             Box::pin(async move { Ok::<_, Error>(ctx.fence_token().get()) })
         }));
         assert_eq!(run.await.unwrap(), n as i64 + 1);
-        assert_eq!(fence.leases().await.unwrap()[0].holder, holder);
+        assert_eq!(fence.lease_statuses().await.unwrap()[0].holder, holder);
     }
 }

@@ -107,7 +107,7 @@ async fn blocking_code_in_the_job_is_reported_and_its_later_writes_are_refused<D
     assert!(warned(), "{:?}", log::of_keeper(&lease));
     // The lease is still renewed: a job that blocks its thread has not crashed.
     assert!(operator.run(token_of(&*lease)).await.unwrap_err().is_contended());
-    let revoked = operator.revoke(&name, Duration::from_secs(5)).await.unwrap();
+    let revoked = operator.admin().revoke(&name, Duration::from_secs(5), "why").await.unwrap();
     assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
     let_go.send(()).unwrap();
     assert!(within("the run ends", run).await.unwrap().unwrap_err().is_lost());

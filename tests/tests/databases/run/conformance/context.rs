@@ -10,6 +10,7 @@ use std::{
 
 use fence_runtime::{Error, ErrorKind, FenceCtx, OnLost, RunError};
 use fence_tests::{
+    ReadLeases,
     app::eventually,
     conformance,
     jobs::{job, token_of},
@@ -172,7 +173,7 @@ async fn progress_is_seen_by_others_and_refused_after_a_takeover<D: TestDb>(db: 
     assert_eq!(noted().await, None);
     a.ok(Progress("1 of 3".into())).await;
     assert_eq!(noted().await.as_deref(), Some("1 of 3"));
-    let seen = db.fence().await.leases().await.unwrap();
+    let seen = db.fence().await.lease_statuses().await.unwrap();
     assert_eq!(seen[0].progress.as_deref(), Some("1 of 3"));
 
     assert!(db.expire(LEASE).await);

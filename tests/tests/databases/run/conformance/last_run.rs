@@ -7,7 +7,7 @@ use std::{
 
 use fence_runtime::{Error, Fence, LeaseName, LeaseStatus, Revocation, RunError, TxOptions};
 use fence_tests::{
-    conformance,
+    ReadLeases, conformance,
     jobs::{Job, Unspeakable, job, token_of},
     owner::{
         Act::{Begin, Commit},
@@ -51,7 +51,7 @@ impl fmt::Display for Endless {
 }
 
 async fn status<D: TestDb>(fence: &Fence<D::Db>) -> LeaseStatus {
-    fence.inspect(&LeaseName::new(LEASE).unwrap()).await.unwrap().unwrap()
+    fence.lease_status(&LeaseName::new(LEASE).unwrap()).await.unwrap().unwrap()
 }
 
 async fn it_tells_how_the_last_run_ended<D: TestDb>(db: D) {
@@ -123,7 +123,8 @@ async fn a_run_whose_process_is_gone_is_lost<D: TestDb>(db: D) {
         assert_eq!(seen.succeeded_at, succeeded.succeeded_at);
     };
     is_lost("before anybody has noted it").await;
-    let revoked = fence.revoke(&LeaseName::new(LEASE).unwrap(), Duration::ZERO).await.unwrap();
+    let revoked =
+        fence.admin().revoke(&LeaseName::new(LEASE).unwrap(), Duration::ZERO, "why").await.unwrap();
     assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
     is_lost("after a revocation that came too late").await;
 }
@@ -131,7 +132,7 @@ async fn a_run_whose_process_is_gone_is_lost<D: TestDb>(db: D) {
 async fn a_revoked_holder_tells_nothing<D: TestDb>(db: D) {
     let fence = db.fence().await;
     let a = Owner::start(&db, "a", LEASE).await.unwrap();
-    fence.revoke(&LeaseName::new(LEASE).unwrap(), HOUR).await.unwrap();
+    fence.admin().revoke(&LeaseName::new(LEASE).unwrap(), HOUR, "why").await.unwrap();
     _ = a.end().await;
     let seen = status::<D>(&fence).await;
     assert_eq!((seen.outcome.as_deref(), seen.succeeded_at), (Some("revoked"), None));
@@ -142,7 +143,8 @@ async fn nor_does_one_whose_transactions_are_draining<D: TestDb>(db: D) {
     let fence = db.fence().await;
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
     a.ok(Begin(TxOptions::new())).await;
-    let revoked = fence.revoke(&LeaseName::new(LEASE).unwrap(), Duration::ZERO).await.unwrap();
+    let revoked =
+        fence.admin().revoke(&LeaseName::new(LEASE).unwrap(), Duration::ZERO, "why").await.unwrap();
     assert_eq!(revoked, Revocation::Draining { fence_token: 1 });
     a.ok(Commit).await;
     _ = a.end().await;

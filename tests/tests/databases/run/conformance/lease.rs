@@ -11,6 +11,7 @@ use std::{
 
 use fence_runtime::{Error, Fence, RunError, TxOptions};
 use fence_tests::{
+    ReadLeases,
     app::{RUNS, complete, status},
     conformance,
     jobs::{free_soon, job, token_of},
@@ -389,7 +390,7 @@ async fn jobs_of_other_leases_run_inside<D: TestDb>(db: D) {
     assert_eq!(db.int("SELECT count(*) FROM runs WHERE status = 'inner'").await, 3);
     assert_eq!(status(&db).await, "done");
     let free: Vec<_> =
-        fence.leases().await.unwrap().into_iter().map(|l| (l.lease, l.remaining)).collect();
+        fence.lease_statuses().await.unwrap().into_iter().map(|l| (l.lease, l.remaining)).collect();
     assert_eq!(free.len(), 4);
     assert!(free.iter().all(|(_, remaining)| remaining.is_none()), "{free:?}");
 }

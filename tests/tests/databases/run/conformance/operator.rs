@@ -7,6 +7,7 @@ use std::{
 
 use fence_runtime::{ErrorKind, LeaseName, Revocation, RunError, TxOptions};
 use fence_tests::{
+    ReadLeases,
     alone::assert_idle,
     app::{COMPLETE, RUNS, status},
     conformance,
@@ -70,19 +71,22 @@ fn name(name: &'static str) -> LeaseName {
 
 async fn leases_are_listed_with_who_holds_them<D: TestDb>(db: D) {
     let fence = db.fence().await;
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
     let started = SystemTime::now();
     let held = Owner::start(&db, "worker b", "b:held").await.unwrap();
     for lease in ["c:free", "A:free", "a:free", "c:free"] {
         fence.run(token_of(lease)).await.unwrap();
     }
-    let leases = fence.leases().await.unwrap();
+    let leases = fence.lease_statuses().await.unwrap();
     // Ordered by the bytes of their names.
     let names: Vec<_> = leases.iter().map(|lease| (&*lease.lease, lease.fence_token)).collect();
     assert_eq!(names, [("A:free", 1), ("a:free", 1), ("b:held", 1), ("c:free", 2)]);
     for lease in &leases {
-        let here =
-            fence.inspect(&LeaseName::new(lease.lease.clone()).unwrap()).await.unwrap().unwrap();
+        let here = fence
+            .lease_status(&LeaseName::new(lease.lease.clone()).unwrap())
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(
             (here.fence_token, here.acquired_at, &here.holder),
             (lease.fence_token, lease.acquired_at, &lease.holder)
@@ -105,18 +109,18 @@ async fn leases_are_listed_with_who_holds_them<D: TestDb>(db: D) {
         }
     }
     held.end().await.unwrap();
-    assert_eq!(fence.inspect(&name("b:held")).await.unwrap().unwrap().remaining, None);
+    assert_eq!(fence.lease_status(&name("b:held")).await.unwrap().unwrap().remaining, None);
 }
 
 async fn a_lease_that_was_never_acquired_is_not_there<D: TestDb>(db: D) {
-    assert!(db.fence().await.inspect(&name("nobody's")).await.unwrap().is_none());
+    assert!(db.fence().await.lease_status(&name("nobody's")).await.unwrap().is_none());
 }
 
 async fn revoking_ends_the_holders_term<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let fence = db.fence().await;
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
-    let revoked = fence.revoke(&name(LEASE), Duration::from_secs(5)).await.unwrap();
+    let revoked = fence.admin().revoke(&name(LEASE), Duration::from_secs(5), "why").await.unwrap();
     assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
     let refused = a.run(Begin(TxOptions::new())).await.unwrap_err();
     assert!(
@@ -126,7 +130,7 @@ async fn revoking_ends_the_holders_term<D: TestDb>(db: D) {
     assert_eq!(a.run(Execute(COMPLETE.replace("$1", "{token}"))).await.unwrap_err().code, "Lost");
     assert!(a.end().await.unwrap_err().is_lost());
     assert_eq!(status(&db).await, "new");
-    let seen = fence.inspect(&name(LEASE)).await.unwrap().unwrap();
+    let seen = fence.lease_status(&name(LEASE)).await.unwrap().unwrap();
     assert_eq!((seen.fence_token, seen.remaining), (2, None));
     assert_eq!(fence.run(token_of(LEASE)).await.unwrap(), 3);
 }
@@ -135,7 +139,8 @@ async fn revoking_what_nobody_holds_raises_the_token<D: TestDb>(db: D) {
     let fence = db.fence().await;
     fence.run(token_of(LEASE)).await.unwrap();
     for fence_token in 2..5 {
-        let revoked = fence.revoke(&name(LEASE), Duration::from_secs(5)).await.unwrap();
+        let revoked =
+            fence.admin().revoke(&name(LEASE), Duration::from_secs(5), "why").await.unwrap();
         assert_eq!(revoked, Revocation::Complete { fence_token });
     }
     assert_eq!(fence.run(token_of(LEASE)).await.unwrap(), 5);
@@ -143,9 +148,9 @@ async fn revoking_what_nobody_holds_raises_the_token<D: TestDb>(db: D) {
 
 async fn revoking_an_unknown_lease_is_an_error<D: TestDb>(db: D) {
     let fence = db.fence().await;
-    let error = fence.revoke(&name("nobody's"), Duration::ZERO).await.unwrap_err();
+    let error = fence.admin().revoke(&name("nobody's"), Duration::ZERO, "why").await.unwrap_err();
     assert_eq!((error.kind(), error.lease().unwrap()), (ErrorKind::Config, "nobody's"));
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
 }
 
 async fn a_revocation_waits_for_an_open_fenced_transaction<D: TestDb>(db: D) {
@@ -164,7 +169,8 @@ async fn a_revocation_waits_for_an_open_fenced_transaction<D: TestDb>(db: D) {
     a.ok(Begin(TxOptions::new())).await;
     a.ok(Terminal(COMPLETE.replace("$1", "{token}"))).await;
     let lease = name(LEASE);
-    let revoke = fence.revoke(&lease, Duration::from_secs(20));
+    let admin = fence.admin();
+    let revoke = admin.revoke(&lease, Duration::from_secs(20), "why");
     // The open transaction may still commit: the revocation promises nothing before it returns
     // `Complete`.
     let revoked = release_after("waiting for an open transaction", revoke, a.ok(Commit)).await;
@@ -186,7 +192,8 @@ async fn a_revocation_says_that_a_fenced_transaction_is_open<D: TestDb>(db: D) {
     let mut a = Owner::start(&db, "a", LEASE).await.unwrap();
     a.ok(Begin(TxOptions::new())).await;
     for _ in 0..2 {
-        let revoked = fence.revoke(&name(LEASE), Duration::from_millis(100)).await.unwrap();
+        let revoked =
+            fence.admin().revoke(&name(LEASE), Duration::from_millis(100), "why").await.unwrap();
         assert_eq!(revoked, Revocation::Draining { fence_token: 1 });
     }
     // Nobody else gets the lease, no new fenced transaction begins, but the open one may commit.
@@ -194,7 +201,7 @@ async fn a_revocation_says_that_a_fenced_transaction_is_open<D: TestDb>(db: D) {
     a.ok(Sql("UPDATE runs SET status = 'in time'".into())).await;
     a.ok(Commit).await;
     assert_eq!(a.run(Begin(TxOptions::new())).await.unwrap_err().code, "Lost");
-    let revoked = fence.revoke(&name(LEASE), Duration::from_secs(5)).await.unwrap();
+    let revoked = fence.admin().revoke(&name(LEASE), Duration::from_secs(5), "why").await.unwrap();
     assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
     assert_eq!(status(&db).await, "in time");
     assert!(a.end().await.unwrap_err().is_lost());
@@ -209,9 +216,9 @@ async fn a_revocation_waits_as_long_as_it_is_told_to<D: TestDb>(db: D) {
     let fence = db.fence().await;
     let asked = fence.clone();
     let patient = Task::start("patient", db.view(), async move {
-        asked.revoke(&name(LEASE), Duration::from_secs(20)).await
+        asked.admin().revoke(&name(LEASE), Duration::from_secs(20), "why").await
     });
-    let error = fence.revoke(&name(LEASE), Duration::ZERO).await.unwrap_err();
+    let error = fence.admin().revoke(&name(LEASE), Duration::ZERO, "why").await.unwrap_err();
     assert!(
         error.kind() == ErrorKind::Database
             && error.to_string().contains("the revocation was not confirmed"),
@@ -265,7 +272,7 @@ async fn a_revocation_that_meets_a_reader_leaves_no_transaction_open<D: TestDb<D
         };
         let name = LeaseName::new(lease.clone()).unwrap();
         let revoke = async {
-            let revoked = fence.revoke(&name, Duration::ZERO).await;
+            let revoked = fence.admin().revoke(&name, Duration::ZERO, "why").await;
             over.set(true);
             revoked
         };
@@ -273,8 +280,9 @@ async fn a_revocation_that_meets_a_reader_leaves_no_transaction_open<D: TestDb<D
         // This fails, without harm, if the reader came too late and has no open transaction.
         _ = D::run(&mut reader, "ROLLBACK").await;
         assert_idle(&db, &pool, &lease).await;
-        if let Ok(Revocation::Draining { .. }) = revoked {
-            return;
+        if db.fence_token(&lease).await == 1 {
+            // The reader also blocks the history entry.
+            return assert!(revoked.unwrap_err().to_string().contains("history entry"));
         }
     }
     panic!("the reader was never between the two steps");
@@ -283,37 +291,38 @@ async fn a_revocation_that_meets_a_reader_leaves_no_transaction_open<D: TestDb<D
 async fn nobody_starts_while_a_lease_is_paused<D: TestDb>(db: D) {
     let (fence, other) = (db.fence_as("a").await, db.fence_as("b").await);
     let lease = name(LEASE);
-    let paused = async || other.inspect(&lease).await.unwrap().unwrap().paused;
-    assert_eq!(fence.resume(&lease).await.unwrap_err().kind(), ErrorKind::Config);
+    let paused = async || other.lease_status(&lease).await.unwrap().unwrap().paused;
+    assert_eq!(fence.admin().resume(&lease, "why").await.unwrap_err().kind(), ErrorKind::Config);
+    assert_eq!(fence.admin().pause(&lease, "why").await.unwrap_err().kind(), ErrorKind::Config);
     // Also one that was never held.
     for reason in ["the ledger is being repaired: 'ask' \\ me", "still"] {
-        fence.pause(&lease, reason).await.unwrap();
+        fence.admin().pause_unknown_lease(&lease, reason).await.unwrap();
         assert_eq!(paused().await.as_deref(), Some(reason));
-        assert_eq!(other.leases().await.unwrap()[0].paused.as_deref(), Some(reason));
+        assert_eq!(other.lease_statuses().await.unwrap()[0].paused.as_deref(), Some(reason));
         let refused = other.run(token_of(LEASE).wait(HOUR)).await.unwrap_err();
         assert!(matches!(refused, RunError::Paused(_)) && refused.is_skipped(), "{refused}");
         assert!(refused.to_string().contains(reason), "{refused}");
     }
-    other.resume(&lease).await.unwrap();
+    other.admin().resume(&lease, "why").await.unwrap();
     let token = other.run(token_of(LEASE)).await.unwrap();
 
     // Another replica may have asked for the lease at the same time, and left its row there.
     if db.view().is_there() && D::NAME != "postgres" {
         db.sql("INSERT INTO fenced_job_leases (lease_name) VALUES ('asked for')").await;
-        fence.pause(&name("asked for"), "why").await.unwrap();
-        assert_eq!(other.leases().await.unwrap()[1].paused.as_deref(), Some("why"));
+        fence.admin().pause_unknown_lease(&name("asked for"), "why").await.unwrap();
+        assert_eq!(other.lease_statuses().await.unwrap()[1].paused.as_deref(), Some("why"));
     }
 
     // One that runs goes on, and is not followed.
     let parked = Parked::for_good(&fence, LEASE).await;
-    fence.pause(&lease, "no more").await.unwrap();
+    fence.admin().pause_unknown_lease(&lease, "no more").await.unwrap();
     assert!(matches!(other.run(token_of(LEASE)).await, Err(RunError::Paused(_))));
     parked.end().await;
     assert!(matches!(other.run(token_of(LEASE)).await, Err(RunError::Paused(_))));
-    fence.resume(&lease).await.unwrap();
+    fence.admin().resume(&lease, "why").await.unwrap();
     assert_eq!(other.run(token_of(LEASE)).await.unwrap(), token + 2);
 
     for reason in ["", "two\nlines", &"x".repeat(501)] {
-        fence.pause(&lease, reason).await.unwrap_err();
+        fence.admin().pause_unknown_lease(&lease, reason).await.unwrap_err();
     }
 }

@@ -7,6 +7,7 @@ use std::{
 
 use fence_runtime::{Error, ErrorKind, OnLost, RunError, TxOptions, Work};
 use fence_tests::{
+    ReadLeases,
     app::{COMPLETE, RUNS, count, insert, status},
     conformance,
     jobs::{free_soon, job, token_of},
@@ -134,5 +135,5 @@ async fn no_time_at_all_is_refused<D: TestDb>(db: D) {
         error.kind() == ErrorKind::Config && error.to_string().contains("`max_runtime`"),
         "{error}"
     );
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
 }

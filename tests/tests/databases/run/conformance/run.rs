@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fence_runtime::{BoxJob, Error, ErrorKind, FencedJob, Outcome, RunError, TxOptions};
 use fence_tests::{
+    ReadLeases,
     app::{RUNS, complete, count, insert, on, status},
     conformance,
     cut::cut,
@@ -237,7 +238,7 @@ async fn a_job_that_is_not_run_does_nothing<D: TestDb>(db: D) {
     let fence = db.fence().await;
     drop(token_of::<D::Db>(LEASE));
     drop(fence.run(token_of(LEASE)));
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
 }
 
 async fn two_fenced_transactions_at_once<D: TestDb>(db: D) {

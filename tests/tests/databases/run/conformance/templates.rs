@@ -3,7 +3,7 @@
 use std::fmt;
 
 use fence_runtime::{Backend, Error, ErrorKind, Fence, FenceCtx, FencedJob, RunError, fenced_job};
-use fence_tests::{conformance, servers::TestDb, stepper::Gate};
+use fence_tests::{ReadLeases, conformance, servers::TestDb, stepper::Gate};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     each_value_has_a_lease_of_its_own,
@@ -68,7 +68,7 @@ async fn what_makes_no_name_is_refused_and_nothing_is_sent<D: TestDb>(db: D) {
     refused(&fence, bill("a\0b", "a", None), "control character '\\0'").await;
     refused(&fence, bill("x".repeat(180), "a", None), "has 191 bytes").await;
     refused(&fence, bill(Fails, "a", None), "the value of `{tenant}` is empty").await;
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
     // Allowed are a value that just fits, and a blank, which would be no lease name by itself.
     assert!(fence.run(bill("x".repeat(179), "a", None)).await.is_ok());
     assert!(fence.run(bill(" ", "a", None)).await.is_ok());

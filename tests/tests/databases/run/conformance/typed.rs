@@ -6,7 +6,7 @@ use fence_runtime::{
     Backend, Error, ErrorKind, Fence, FenceCtx, FencedJob, FencedTx, Lease, RunError, TxOptions,
     fenced_job,
 };
-use fence_tests::{conformance, servers::TestDb, stepper::Gate};
+use fence_tests::{ReadLeases, conformance, servers::TestDb, stepper::Gate};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     each_value_is_a_lease_of_its_own_and_its_transaction_knows_which,
@@ -144,5 +144,5 @@ async fn a_name_is_refused_before_anything_is_sent<D: TestDb>(db: D) {
         };
         assert!(error.kind() == ErrorKind::Config && error.to_string().contains(says), "{error}");
     }
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
 }

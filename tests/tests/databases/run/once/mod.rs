@@ -186,7 +186,7 @@ async fn who_has_lost_the_lease_has_done_no_work<D: TestDb>(db: D) {
         match token {
             1 => drop(db.expire(LEASE).await),
             _ => {
-                let revoked = b.revoke(&LEASE.parse().unwrap(), HOUR).await.unwrap();
+                let revoked = b.admin().revoke(&LEASE.parse().unwrap(), HOUR, "why").await.unwrap();
                 assert_eq!(revoked, Revocation::Complete { fence_token: 4 });
             }
         }
@@ -301,7 +301,11 @@ async fn a_clock_that_was_ahead_forgets_no_period<D: TestDb>(db: D) {
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 3);
     // It is forgotten when the lease has been held often enough since.
     let fence = db.fence().await;
-    fence.raise_floor(&LeaseName::new(LEASE).unwrap(), 101, HOUR).await.unwrap();
+    fence
+        .admin()
+        .create_with_floor(&LeaseName::new(LEASE).unwrap(), 101, HOUR, "why")
+        .await
+        .unwrap();
     assert_eq!(run().await, 3, "the first one is forgotten");
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fence_runtime::{Error, ErrorKind, Fence, LeaseName, MAX_TTL, MIN_TTL, RunError, migrate};
-use fence_tests::{conformance, jobs::token_of, servers::TestDb};
+use fence_tests::{ReadLeases, conformance, jobs::token_of, servers::TestDb};
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 
 use crate::schema::setup::{builder, nothing_is_left};
@@ -74,7 +74,7 @@ async fn a_name_that_breaks_a_rule_is_refused_and_nothing_is_sent<D: TestDb>(db:
             "{name:?}: {error}"
         );
     }
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
     // The table itself refuses such names too, from a client that does not use fence.
     for name in ["", &"ü".repeat(96)] {
         let sql = format!(
@@ -122,7 +122,7 @@ async fn a_ttl_or_a_pace_that_breaks_a_rule_is_refused<D: TestDb>(db: D) {
             "{said}: {error}"
         );
     }
-    assert!(fence.leases().await.unwrap().is_empty());
+    assert!(fence.lease_statuses().await.unwrap().is_empty());
     // The limits themselves are allowed. A busy machine may lose a lease of the shortest time to
     // live.
     for job in [
@@ -183,12 +183,16 @@ async fn a_holder_that_breaks_a_rule_is_refused<D: TestDb>(db: D) {
     for holder in [" ".to_owned(), "ü".repeat(127), "x".repeat(255)] {
         let fence = builder(&db).holder(holder.clone()).migrate().build().await.unwrap();
         fence.run(token_of("a")).await.unwrap();
-        assert_eq!(fence.leases().await.unwrap()[0].holder, holder);
+        assert_eq!(fence.lease_statuses().await.unwrap()[0].holder, holder);
     }
     // By default the holder names this process.
     let fence = builder(&db).build().await.unwrap();
     fence.run(token_of("a")).await.unwrap();
-    assert!(fence.leases().await.unwrap()[0].holder.contains(&format!("/{}", std::process::id())));
+    assert!(
+        fence.lease_statuses().await.unwrap()[0]
+            .holder
+            .contains(&format!("/{}", std::process::id()))
+    );
 }
 
 async fn a_schema_is_refused<D: TestDb>(db: D) {

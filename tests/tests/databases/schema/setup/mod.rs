@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use fence_runtime::{Backend, Error, Fence, FenceBuilder, Revocation};
 use fence_tests::{
+    ReadLeases,
     app::eventually,
     jobs::{job, token_of},
     parked::{HOUR, OFTEN},
@@ -88,7 +89,7 @@ pub(super) async fn works<DB: Backend<Connection: Migrate>>(fence: &Fence<DB>, w
         job("works", move |ctx| {
             Box::pin(async move {
                 ctx.progress("it's working").await?;
-                let before = observer.inspect(ctx.lease_name()).await?.unwrap();
+                let before = observer.lease_status(ctx.lease_name()).await?.unwrap();
                 // With a `busy_timeout` of zero, it does not wait for a slow renewal.
                 eventually("a transaction", async || {
                     let error = ctx.transaction(async |_| Ok::<_, Error>(())).await.err();
@@ -98,7 +99,7 @@ pub(super) async fn works<DB: Backend<Connection: Migrate>>(fence: &Fence<DB>, w
                 })
                 .await;
                 eventually("a renewal", async || {
-                    observer.inspect(ctx.lease_name()).await.unwrap().unwrap().renewed_at
+                    observer.lease_status(ctx.lease_name()).await.unwrap().unwrap().renewed_at
                         > before.renewed_at
                 })
                 .await;
@@ -111,11 +112,15 @@ pub(super) async fn works<DB: Backend<Connection: Migrate>>(fence: &Fence<DB>, w
     );
     let (lease, token) = run.await.unwrap_or_else(|error| panic!("{what}: {error}"));
     let revoked = fence
-        .revoke(&lease, Duration::from_secs(5))
+        .admin()
+        .revoke(&lease, Duration::from_secs(5), "why")
         .await
         .unwrap_or_else(|error| panic!("{what}: {error}"));
     assert_eq!(revoked, Revocation::Complete { fence_token: token + 1 }, "{what}");
-    assert!(fence.leases().await.unwrap().iter().all(|lease| lease.remaining.is_none()), "{what}");
+    assert!(
+        fence.lease_statuses().await.unwrap().iter().all(|lease| lease.remaining.is_none()),
+        "{what}"
+    );
     assert_eq!(
         fence.run(token_of("works")).await.unwrap_or_else(|error| panic!("{what}: {error}")),
         token + 2

@@ -83,8 +83,11 @@ async fn whatever_the_session_has_set(db: PostgresDb) {
             .unwrap_or_else(|error| panic!("{settings:?}: {error}"));
         works(&fence, &format!("{settings:?}")).await;
         writes(&db, &fence, &format!("{settings:?}")).await;
-        let unknown =
-            fence.revoke(&LeaseName::new("nobody's").unwrap(), Duration::ZERO).await.unwrap_err();
+        let unknown = fence
+            .admin()
+            .revoke(&LeaseName::new("nobody's").unwrap(), Duration::ZERO, "why")
+            .await
+            .unwrap_err();
         assert_eq!(unknown.kind(), ErrorKind::Config, "{settings:?}: {unknown}");
     }
 }

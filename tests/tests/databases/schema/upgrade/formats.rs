@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fence_runtime::{Admin, Backend, ErrorKind, RunError, Work, migrate};
-use fence_tests::{conformance, jobs::token_of, servers::TestDb};
+use fence_tests::{ReadLeases, conformance, jobs::token_of, servers::TestDb};
 use futures_util::future::try_join_all;
 
 use super::{
@@ -75,7 +75,7 @@ async fn an_interrupted_conversion_resumes<D: TestDb>(db: D) {
         db.sql(sql).await;
         let fence = builder(&db).table_prefix(prefix).migrate().build().await.unwrap();
         let tokens: Vec<_> =
-            fence.leases().await.unwrap().iter().map(|it| it.fence_token).collect();
+            fence.lease_statuses().await.unwrap().iter().map(|it| it.fence_token).collect();
         assert_eq!(tokens, [3, 1], "after {count} statements");
     }
 }

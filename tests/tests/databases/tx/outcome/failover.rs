@@ -2,6 +2,7 @@
 
 use fence_runtime::{Error, ErrorKind, Fence, LeaseName, RunError, TxOptions, Work};
 use fence_tests::{
+    ReadLeases,
     app::{RUNS, eventually},
     conformance,
     jobs::{job, token_of},
@@ -98,7 +99,7 @@ async fn a_retried_lease_query_waits_for_replication(_: PostgresDb) {
 
     primary.set_synchronous(true).await;
     let lease = LeaseName::new(LEASE).unwrap();
-    let revoking = tokio::spawn(async move { fence.revoke(&lease, HOUR).await });
+    let revoking = tokio::spawn(async move { fence.admin().revoke(&lease, HOUR, "why").await });
     let revoke = waits_again(primary, || revoking.is_finished()).await;
     primary.set_synchronous(false).await;
     revoking.await.unwrap().unwrap();
@@ -119,7 +120,7 @@ async fn a_superseded_run_begins_nothing_on_a_lagging_standby(db: PostgresDb) {
     standby.stop().await;
 
     let operator = Fence::builder(primary.pool("operator")).build().await.unwrap();
-    operator.revoke(&"revoked".parse().unwrap(), HOUR).await.unwrap();
+    operator.admin().revoke(&"revoked".parse().unwrap(), HOUR, "why").await.unwrap();
     let expire = "UPDATE fenced_job_leases SET leased_until = 'epoch'";
     primary.sql(expire).await;
     for owner in [&mut revoked, &mut expired] {
@@ -152,17 +153,17 @@ async fn success_and_pause_survive_a_crash(_: PostgresDb) {
     let after_a_crash = async || {
         primary.crash().await;
         primary.start().await;
-        fence.inspect(&lease).await.unwrap().unwrap()
+        fence.lease_status(&lease).await.unwrap().unwrap()
     };
     fence.run(token_of(LEASE).work(Work::once("may")).ttl(HOUR)).await.unwrap();
     let run = after_a_crash().await;
-    fence.pause(&lease, "audit").await.unwrap();
+    fence.admin().pause_unknown_lease(&lease, "audit").await.unwrap();
     let paused = after_a_crash().await.paused;
     assert_eq!(
         (run.outcome.as_deref(), run.remaining, paused.as_deref()),
         (Some("succeeded"), None, Some("audit"))
     );
-    fence.resume(&lease).await.unwrap();
+    fence.admin().resume(&lease, "why").await.unwrap();
     assert_eq!(after_a_crash().await.paused, None);
 }
 

@@ -2,6 +2,7 @@
 
 use fence_runtime::{Error, LeaseName, Revocation};
 use fence_tests::{
+    ReadLeases,
     app::{RUNS, complete, on},
     jobs::job,
     parked::{HOUR, OFTEN},
@@ -68,9 +69,9 @@ async fn where_a_backslash_escapes_nothing_can_be_injected<D: TestDb>(db: D) {
                         ctx.progress(text).await?;
                         ctx.check().await?;
                         // The renewals must find the lease by this name too.
-                        let before = observer.inspect(&lease).await?.unwrap();
+                        let before = observer.lease_status(&lease).await?.unwrap();
                         fence_tests::app::eventually("a renewal", async || {
-                            observer.inspect(&lease).await.unwrap().unwrap().renewed_at
+                            observer.lease_status(&lease).await.unwrap().unwrap().renewed_at
                                 > before.renewed_at
                         })
                         .await;
@@ -94,7 +95,7 @@ async fn where_a_backslash_escapes_nothing_can_be_injected<D: TestDb>(db: D) {
             .unwrap_or_else(|error| panic!("{text:?}: {error}"));
         assert_eq!(token, 1);
         let lease = LeaseName::new(*text).unwrap();
-        let revoked = fence.revoke(&lease, Duration::from_secs(5)).await.unwrap();
+        let revoked = fence.admin().revoke(&lease, Duration::from_secs(5), "why").await.unwrap();
         assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
         assert_eq!(db.int("SELECT count(*) FROM canary").await, 0);
         assert_eq!(db.int("SELECT count(*) FROM fenced_job_leases").await, n as i64 + 1);

@@ -282,7 +282,7 @@ type Revoking = Task<Result<Revocation, fence_runtime::Error>>;
 /// Starts a revocation. Both of its steps wait for the file.
 fn waiting_revocation<D: TestDb>(stage: &Stage<D>) -> Revoking {
     let (b, name) = (stage.b.clone(), LeaseName::new(LEASE).unwrap());
-    Task::start("b", stage.db.view(), async move { b.revoke(&name, LIMIT).await })
+    Task::start("b", stage.db.view(), async move { b.admin().revoke(&name, LIMIT, "why").await })
 }
 
 async fn a_is_revoked_after_its_commit<D: TestDb>(mut stage: Stage<D>, revoking: Revoking) {

@@ -6,6 +6,7 @@ use fence_runtime::{
     Error, Fence, Isolation, LeaseName, LeaseOptions, Outcome, Revocation, RunError, TxOptions,
 };
 use fence_tests::{
+    ReadLeases,
     jobs::token_of,
     owner::{Act, FOR_GOOD, Owner},
     proxy::Proxy,
@@ -225,7 +226,7 @@ impl<D: TestDb> Stage<D> {
 
     /// When the lease was last renewed, as other sessions see it.
     pub async fn renewed_at(&self) -> SystemTime {
-        self.b.inspect(&self.lease_name()).await.unwrap().expect("the row is there").renewed_at
+        self.b.lease_status(&self.lease_name()).await.unwrap().expect("the row is there").renewed_at
     }
 
     fn lease_name(&self) -> LeaseName {
@@ -236,7 +237,9 @@ impl<D: TestDb> Stage<D> {
     /// second one waits for that transaction.
     pub async fn revoke(&mut self) -> Revoking<D> {
         let first =
-            within("b revokes", self.b.revoke(&self.lease_name(), Duration::ZERO)).await.unwrap();
+            within("b revokes", self.b.admin().revoke(&self.lease_name(), Duration::ZERO, "why"))
+                .await
+                .unwrap();
         assert_eq!(first, DRAINING);
         let expired = format!(
             "SELECT count(*) FROM fenced_job_leases WHERE fence_token = 1 AND leased_until = {}",
@@ -245,7 +248,12 @@ impl<D: TestDb> Stage<D> {
         assert_eq!(self.db.int(expired).await, 1);
         self.takeover_is_refused().await;
         let (b, name) = (self.b.clone(), self.lease_name());
-        let raise = Task::start("b", self.db.view(), async move { b.revoke(&name, LIMIT).await });
+        let raise =
+            Task::start(
+                "b",
+                self.db.view(),
+                async move { b.admin().revoke(&name, LIMIT, "why").await },
+            );
         let revoking = Revoking { raise, b: self.b.clone(), name: self.lease_name() };
         revoking.waits().await;
         revoking
@@ -253,7 +261,9 @@ impl<D: TestDb> Stage<D> {
 
     /// B revokes A's term while nothing is open.
     pub async fn revoke_at_once(&mut self) {
-        let revoked = within("b revokes", self.b.revoke(&self.lease_name(), LIMIT)).await.unwrap();
+        let revoked = within("b revokes", self.b.admin().revoke(&self.lease_name(), LIMIT, "why"))
+            .await
+            .unwrap();
         assert_eq!(revoked, Revocation::Complete { fence_token: 2 });
     }
 
@@ -282,7 +292,9 @@ impl<D: TestDb> Revoking<D> {
             // On InnoDB the revocation does not wait for the lock, but asks again and again. So
             // this asks too, and must get the same answer.
             let again =
-                within("b asks again", self.b.revoke(&self.name, Duration::ZERO)).await.unwrap();
+                within("b asks again", self.b.admin().revoke(&self.name, Duration::ZERO, "why"))
+                    .await
+                    .unwrap();
             assert_eq!(again, DRAINING);
             assert!(!self.raise.is_finished());
         }

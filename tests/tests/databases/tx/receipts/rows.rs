@@ -124,7 +124,7 @@ async fn many_are_deleted_in_parts<D: TestDb>(db: D) {
 async fn without_resolution_there_are_none<D: TestDb>(db: D) {
     db.sql(RUNS).await;
     let fence = db.fence().await;
-    // Without receipts their table is not needed either.
+    // A transaction that wrote a receipt would now fail.
     db.sql("DROP TABLE fenced_job_receipts").await;
     let run = fence.run(job(LEASE, |ctx| {
         Box::pin(async move {
@@ -134,5 +134,4 @@ async fn without_resolution_there_are_none<D: TestDb>(db: D) {
         })
     }));
     run.await.unwrap();
-    db.fence_as("b").await;
 }

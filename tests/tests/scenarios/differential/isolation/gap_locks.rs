@@ -100,7 +100,8 @@ async fn an_action_in_the_gap_names_the_transaction(db: InnoDb) {
     let mut owner = lock_m(&db, &fence, &["a"]).await;
     let error = fence.admin().pause_all("incident").await.unwrap_err().to_string();
     assert!(error.contains(r#"lease "m", held by "slow replica""#), "{error}");
-    let revocation = fence.revoke(&"a".parse().unwrap(), Duration::ZERO).await.unwrap();
+    let revocation =
+        fence.admin().revoke(&"a".parse().unwrap(), Duration::ZERO, "why").await.unwrap();
     assert_eq!(revocation, Revocation::Draining { fence_token: 1 });
     owner.ok(Act::Commit).await;
     fence.admin().pause_all("incident").await.unwrap();

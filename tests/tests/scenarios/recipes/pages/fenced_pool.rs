@@ -29,7 +29,7 @@ async fn postgres_a_revoked_run_writes_nothing_and_its_retry_spares_an_upgrade()
     handler.ok("BEGIN; UPDATE accounts SET plan = 'paid' WHERE id = 1").await;
     let stale = db.fence_as("a").await.start(trials()).await.unwrap();
     db.view().blocked_as("a").await;
-    db.fence().await.revoke(stale.lease_name(), HOUR).await.unwrap();
+    db.fence().await.admin().revoke(stale.lease_name(), HOUR, "why").await.unwrap();
     handler.ok("COMMIT").await;
     assert!(stale.await.unwrap_err().is_lost());
     assert_eq!(db.text(FREE).await, None);

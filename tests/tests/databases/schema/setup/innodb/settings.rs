@@ -2,6 +2,7 @@
 
 use fence_runtime::{Error, Fence, TxOptions, migrate};
 use fence_tests::{
+    ReadLeases,
     app::{RUNS, complete, on, status},
     conformance,
     jobs::job,
@@ -146,7 +147,7 @@ async fn whatever_the_session_has_set(db: InnoDb) {
             .unwrap();
         works(&fence, charset).await;
         writes(&db, &fence, charset).await;
-        let seen = db.fence().await.leases().await.unwrap();
+        let seen = db.fence().await.lease_statuses().await.unwrap();
         assert!(seen.iter().all(|lease| lease.holder == "Jörg 👩"), "{charset}: {seen:?}");
         drop(db.sql("DELETE FROM fenced_job_leases").await);
     }
