@@ -179,8 +179,8 @@ case ${1:-} in
   postgres) candidates=('sid postgres:18' 'trixie postgres:17') ;;
   postgres:18) candidates=('sid postgres:18') ;;
   postgres:12) candidates=('trixie postgres:12 postgresql=12 tzdata') ;;
-  mysql | mysql:8.4) candidates=('trixie mysql:8.4 mysql-server=8.4') ;;
-  mysql:8.0.19) candidates=('trixie mysql:8.0.19 mysql-server=8.0.19') ;;
+  mysql | mysql:8.4) candidates=('trixie mysql:8.4 mysql-server=8.4 mysql-client=8.4') ;;
+  mysql:8.0.19) candidates=('trixie mysql:8.0.19 mysql-server=8.0.19 mysql-client=8.0.19') ;;
   mysql:9.7) candidates=('sid mysql:9.7') ;;
   mariadb | mariadb:11.8) candidates=('trixie mariadb:11.8' 'sid mariadb:11.8') ;;
   mariadb:10.11) candidates=('bookworm mariadb:10.11') ;;

@@ -20,12 +20,15 @@ pub enum Role {
     Operator,
 }
 
-/// Changes nothing, and takes one query if all is well.
+/// Changes nothing.
 pub(crate) async fn check<P: Protocol>(
     conn: &mut Conn<P>,
     tables: &Tables,
     role: Role,
 ) -> Result<(), Error> {
+    if let Some(why) = P::unfinished_removal(conn, tables).await.map_err(not_checked)? {
+        return Err(wrong(why));
+    }
     let mut probes = Vec::new();
     for (name, privileges) in needed(tables, role) {
         // SQLite has no privileges.

@@ -24,7 +24,7 @@ pub(super) const LEASES: &str = "fenced_job_leases";
 /// The records of `.migrate()`. A service's own migration tool does not create them.
 pub(super) const MIGRATIONS: &str = "fenced_job_migrations";
 
-/// The tables of all databases and formats.
+/// The tables of all databases and formats. No migration drops one.
 pub(super) const TABLES: &[Table] = &[
     table(LEASES, ADD_AND_UPDATE, ADD_AND_UPDATE),
     table("fenced_job_receipts", ADD_AND_DELETE, READ),
@@ -41,6 +41,37 @@ pub(super) const TABLES: &[Table] = &[
     table("fenced_job_delays", ADD_AND_DELETE, READ),
     table("fenced_job_period_readers", ADD, READ),
     optional(MIGRATIONS),
+    // The import reads these two. On SQLite, migration 8 rebuilds the first through the third.
+    optional("fenced_job_state"),
+    optional("fenced_job_requests"),
+    optional("fenced_job_state_6"),
+    optional("fenced_job_home"),
+    optional("fenced_job_repair"),
+    optional("fenced_job_citus"),
+    optional("fence_citus_probe"),
+    // Left by a test that was killed.
+    optional("fenced_job_test_writes"),
+];
+
+pub(super) const VIEWS: &[&str] = &["fenced_job_leases_readable", "fenced_job_format"];
+
+pub(super) const POSTGRES_ROUTINES: &[&str] = &[
+    "fence_acquire_v1",
+    "fence_begin_v1",
+    "fence_release_v1",
+    "fence_reject_v1",
+    "fence_record_test_write",
+];
+
+pub(super) const MYSQL_ROUTINES: &[&str] = &[
+    "fence_start_v1",
+    "fence_begin_v1",
+    "fence_resume_v1",
+    "fence_commit_v1",
+    "fence_commit_done_v1",
+    "fence_commit_logged_v1",
+    // Format 1.
+    "fence_end_v1",
 ];
 
 const fn table(name: &'static str, of_service: Privileges, of_operator: Privileges) -> Table {
@@ -54,4 +85,9 @@ const fn optional(name: &'static str) -> Table {
 /// The names of the tables that every fence needs.
 pub(super) fn in_use() -> impl Iterator<Item = &'static str> {
     TABLES.iter().filter(|table| !table.of_service.is_empty()).map(|table| table.name)
+}
+
+/// The names of all tables and views.
+pub(super) fn relations() -> impl Iterator<Item = &'static str> {
+    TABLES.iter().map(|table| table.name).chain(VIEWS.iter().copied())
 }

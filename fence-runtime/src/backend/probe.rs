@@ -62,9 +62,13 @@ pub trait Probe: Driver {
         async { Ok(Vec::new()) }
     }
 
-    /// Repeats the mark [`HOME`] on a new lease table, where a user may not see the other table.
-    fn mark_leases(_conn: &mut Conn<Self>, _tables: &Tables) -> impl Future<Output = ()> + Send {
-        async {}
+    /// If the schema has the table [`HOME`], repeats that mark on the lease table, because a user
+    /// may see only one of the two.
+    fn mark_leases(
+        _conn: &mut Conn<Self>,
+        _tables: &Tables,
+    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
+        async { Ok(()) }
     }
 
     /// Which settings the server supports for job connections.

@@ -4,12 +4,12 @@ use std::future::Future;
 
 use super::{
     Conn, Query, Tables, access::Role, distribution::Distribution, doctor::Diagnostics,
-    protect::Protection,
+    protect::Protection, removal::Removal,
 };
 use crate::error::{Error, ErrorKind};
 
 /// Verifies the server and the tables.
-pub trait Setup: Protection + Diagnostics + Distribution {
+pub trait Setup: Protection + Diagnostics + Distribution + Removal {
     /// Checks the server, and the lease table if this login can see it. Reports each problem with
     /// its fix. One that prevents further checks is returned instead.
     fn verify(

@@ -20,8 +20,6 @@ pub(super) struct Home<DB: Backend> {
     pub(super) tables: Tables,
     /// A connection without the `after_connect` hook, if the tables belong to its role.
     pub(super) owner: Option<DB::Connection>,
-    /// The schema is marked, and its lease table is still to be created.
-    pub(super) is_new: bool,
 }
 
 /// `conn` has run the pool's `after_connect` hook.
@@ -33,14 +31,14 @@ pub(super) async fn find<DB: Backend>(
     migrates: bool,
 ) -> Result<Home<DB>, Error> {
     if let Some(tables) = DB::Protocol::only_place(conn, schema, prefix).await? {
-        return Ok(Home { tables, owner: None, is_new: false });
+        return Ok(Home { tables, owner: None });
     }
     let is_pooled = connector.pooler == Some(Pooler::Transaction);
     let path = DB::Protocol::places(conn, is_pooled, schema, prefix).await.map_err(failed::<DB>)?;
     if let Some(place) = path.first().filter(|place| place.is_marked && place.has_leases)
         && (schema.is_some() || used::<DB>(conn, place, prefix).await.unwrap_or(false))
     {
-        return Ok(Home { tables: tables::<DB>(place, prefix)?, owner: None, is_new: false });
+        return Ok(Home { tables: tables::<DB>(place, prefix)?, owner: None });
     }
     let plain = connector.retry(|timeout| connector.connect_plain(Purpose::Setup, timeout)).await;
     let mut plain = plain.map_err(|error| failed::<DB>(error.into()))?;
@@ -76,10 +74,10 @@ pub(super) async fn find<DB: Backend>(
         is_marked = now.map_err(failed::<DB>)?.iter().any(|place| place.is_marked);
     }
     if migrates && !is_marked && !plain_path.is_empty() {
-        return Ok(Home { tables, owner: Some(plain), is_new: false });
+        return Ok(Home { tables, owner: Some(plain) });
     }
     close(plain).await;
-    Ok(Home { tables, owner: None, is_new: is_marked && !place.has_leases })
+    Ok(Home { tables, owner: None })
 }
 
 /// The current schema, unless a new table there would hide one later on the search path.

@@ -1,8 +1,8 @@
 #![doc = page!("api/migrate")]
 
 use crate::{
-    backend::{Backend, Driver, Migrations, Tables},
-    error::Error,
+    backend::{Backend, Driver, Migrations, Tables, removal::Removal, statement::Dialect},
+    error::{Error, ErrorKind},
 };
 
 pub(crate) mod import;
@@ -16,11 +16,12 @@ const PLACEHOLDER: &str = "/*prefix*/";
 /// The same for the table prefix alone.
 const TABLE_PREFIX: &str = "/*table_prefix*/";
 
-/// One migration. Needs the feature `migrate`.
+/// One migration, or one step of the removal. Needs the feature `migrate`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Step {
-    /// The version number. The conversion from format 1 has version 0.
+    /// The version number. The conversion from format 1 has version 0. The steps of the removal
+    /// count from 1.
     pub version: i64,
     /// A short name.
     pub name: &'static str,
@@ -33,7 +34,7 @@ pub struct Step {
 /// They create the tables, or upgrade tables of format 2 or later. Needs the feature `migrate`.
 ///
 /// # Errors
-/// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
+/// [`ErrorKind::Config`] if the schema or the prefix is not a valid name.
 pub fn steps<DB: Backend>(schema: Option<&str>, table_prefix: &str) -> Result<Vec<Step>, Error> {
     Ok(numbered::<DB>(&Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?))
 }
@@ -44,7 +45,7 @@ pub fn steps<DB: Backend>(schema: Option<&str>, table_prefix: &str) -> Result<Ve
 /// [Older releases](self#older-releases). Needs the feature `migrate`.
 ///
 /// # Errors
-/// [`ErrorKind::Config`](crate::ErrorKind::Config) if the schema or the prefix is not a valid name.
+/// [`ErrorKind::Config`] if the schema or the prefix is not a valid name.
 pub fn from_format_1<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,
@@ -59,6 +60,27 @@ pub fn routines<DB: Backend>(
     table_prefix: &str,
 ) -> Result<Vec<String>, Error> {
     Ok(routines_of::<DB>(&Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?))
+}
+
+/// Returns the SQL that removes fence with all its data, for the `down` step of a migration tool.
+///
+/// Stop every replica first. The SQL fails before it drops anything if a lease is held, or if an
+/// object of the service depends on fence. On MySQL, MariaDB and SQLite it also fails if a table is
+/// protected. See [Removing fence](self#removing-fence). Needs the feature `migrate`.
+///
+/// # Errors
+/// [`ErrorKind::Config`] if the schema or the prefix is not a valid name.
+pub fn uninstall_steps<DB: Backend>(
+    schema: Option<&str>,
+    table_prefix: &str,
+) -> Result<Vec<Step>, Error> {
+    if let Some(schema) = schema.filter(|_| DB::Protocol::DIALECT == Dialect::Sqlite) {
+        let message = format!("SQLite has no schema {schema:?}: pass `None`");
+        return Err(Error::new(ErrorKind::Config, message));
+    }
+    let tables = Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?;
+    let steps = (1..).zip(DB::Protocol::removal(&tables, None));
+    Ok(steps.map(|(version, (name, sql))| Step { version, name, sql: sql + ";\n" }).collect())
 }
 
 fn routines_of<DB: Backend>(tables: &Tables) -> Vec<String> {

@@ -14,6 +14,8 @@ mod cron;
 mod dashboard;
 mod dismissal;
 mod doctor;
+#[cfg(all(target_os = "linux", feature = "servers"))]
+mod dumps;
 mod failing;
 mod incident;
 mod jobs;
@@ -28,4 +30,5 @@ mod scale;
 mod setup;
 mod slow_reports;
 mod support;
+mod uninstall;
 mod wording;

@@ -8,7 +8,7 @@ use fence_tests::{
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::support::{HOUR, PASSWORD, Reader, command, failure, fence, format_2, now, schedule};
+use crate::support::{HOUR, PASSWORD, Reader, command, failure, fence, fixture, now, schedule};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_reader_sees_an_outage_and_its_history,
@@ -44,7 +44,7 @@ async fn a_reader_sees_an_outage_and_its_history<D: TestDb>(db: D) {
 }
 
 async fn an_unmigrated_schema_gives_no_report<D: TestDb>(db: D) {
-    db.sql(format_2(D::NAME)).await;
+    db.sql(fixture(2, D::NAME)).await;
     let reader = Reader::new(&db).await;
     for command in ["status", "jobs", "history", "unfinished", "dashboard", "pause --all -m test"] {
         let shown = fence(&reader.url, command, 3);

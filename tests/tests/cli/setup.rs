@@ -5,7 +5,7 @@ use fence_tests::{
     servers::{TestDb, postgres, sqlite},
 };
 
-use crate::support::{Reader, fence, format_2};
+use crate::support::{Reader, fence, fixture};
 
 conformance! { on postgres, sqlite, mysql, mariadb: printed_and_applied_sql_agree }
 
@@ -53,7 +53,7 @@ async fn printed_and_applied_sql_agree<D: TestDb>(db: D) {
 #[tokio::test]
 async fn only_the_owner_can_migrate() {
     let db = postgres().await;
-    db.sql(format_2("postgres")).await;
+    db.sql(fixture(2, "postgres")).await;
     let user = Reader::new(&db).await;
     db.sql(format!("GRANT ALL ON ALL TABLES IN SCHEMA public TO {}", user.name)).await;
     fence(&user.url, "migrate", 3).has(&["lacks a privilege", "as the owner"]);

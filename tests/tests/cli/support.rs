@@ -92,9 +92,9 @@ pub(crate) fn failure(lease: &str, started_at: i64, error: &str) -> String {
     )
 }
 
-pub(crate) fn format_2(database: &str) -> String {
-    let folder = env!("CARGO_MANIFEST_DIR");
-    std::fs::read_to_string(format!("{folder}/fixtures/format_2/{database}.sql")).unwrap()
+pub(crate) fn fixture(format: u8, database: &str) -> String {
+    let path = format!("{}/fixtures/format_{format}/{database}.sql", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).unwrap().replace("\\\n", "")
 }
 
 /// A login that may only SELECT. On SQLite, the file is opened read-only.

@@ -4,8 +4,9 @@ use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row};
 
 use super::{
     super::{
-        Client, Probe, Tables, hex,
+        Client, Migrations, Probe, Tables, fetch, hex,
         probe::{HOME, Place},
+        tables::quoted_parts,
     },
     My,
 };
@@ -63,15 +64,19 @@ impl Probe for My {
         Ok(vec![Place { schema, has_leases: found(0)?, is_marked: found(1)? }])
     }
 
-    async fn mark_leases(conn: &mut MySqlConnection, tables: &Tables) {
-        let sql = format!(
-            "SET @fence_wait = @@lock_wait_timeout, lock_wait_timeout = 1; \
-             ALTER TABLE {} COMMENT '{HOME}'",
-            tables.leases()
+    async fn mark_leases(conn: &mut MySqlConnection, tables: &Tables) -> Result<(), sqlx::Error> {
+        let (schema, leases) = quoted_parts(&tables.leases());
+        let is_unmarked = format!(
+            "SELECT 1 FROM information_schema.TABLES \
+             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {leases} AND TABLE_COMMENT = ''"
         );
-        // Without the privilege, or beside another replica's job, the table `HOME` has to do.
-        let _ = conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await;
-        let _ = conn.execute(sqlx::raw_sql("SET lock_wait_timeout = @fence_wait")).await;
+        if Self::has_column(conn, tables, HOME, "id").await?
+            && !fetch::<Self>(conn, &is_unmarked).await?.is_empty()
+        {
+            let mark = format!("ALTER TABLE {} COMMENT '{HOME}'", tables.leases());
+            fetch::<Self>(conn, &mark).await?;
+        }
+        Ok(())
     }
 
     /// By a named lock, which belongs to one server; the tables are named with their database.

@@ -24,6 +24,7 @@ mod protect;
 mod receipts;
 #[cfg(feature = "testing")]
 mod recorder;
+mod removal;
 mod routines;
 mod session;
 mod setup;

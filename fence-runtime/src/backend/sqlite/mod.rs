@@ -16,6 +16,7 @@ mod migrations;
 mod probe;
 mod protect;
 mod receipts;
+mod removal;
 mod session;
 mod setup;
 mod sql;

@@ -102,7 +102,7 @@ async fn parse_again<DB: Backend>(pool: &Pool<DB>, url: &str) {
 }
 
 pub(crate) struct Database<'a> {
-    pool: AnyPool,
+    pub(crate) pool: AnyPool,
     options: &'a Global,
 }
 
@@ -187,7 +187,7 @@ impl<'a> Database<'a> {
         Ok(steps(self.options.schema.as_deref(), self.prefix())?)
     }
 
-    fn builder<DB>(&self, pool: &Pool<DB>, setup: Setup) -> FenceBuilder<DB>
+    pub(crate) fn builder<DB>(&self, pool: &Pool<DB>, setup: Setup) -> FenceBuilder<DB>
     where
         DB: Backend<Connection: Migrate>,
     {
@@ -215,7 +215,7 @@ impl<'a> Database<'a> {
         self.options.table_prefix.as_deref().unwrap_or_default()
     }
 
-    fn explain(&self, error: Error) -> Failure {
+    pub(crate) fn explain(&self, error: Error) -> Failure {
         if let Any::Sqlite(pool) = &self.pool
             && let file = pool.connect_options().get_filename().to_owned()
             && error.as_sqlx().is_some()

@@ -4,7 +4,8 @@ use fence_runtime::{ErrorKind, Fence, migrate};
 use fence_tests::{
     conformance,
     jobs::{job, token_of},
-    servers::{PostgresDb, TestDb},
+    proxy::{Mode, Proxy},
+    servers::{InnoDb, PostgresDb, TestDb},
     stepper::Gate,
 };
 use futures_util::future::join_all;
@@ -28,8 +29,11 @@ mod with_a_rollback_journal {
 }
 
 mod half_done {
-    fence_tests::conformance! { on mysql, mariadb: one_that_was_cut_off_is_run_again }
-    use super::one_that_was_cut_off_is_run_again;
+    fence_tests::conformance! { on mysql, mariadb:
+        one_that_was_cut_off_is_run_again,
+        a_crash_in_the_first_start_leaves_no_trace,
+    }
+    use super::{a_crash_in_the_first_start_leaves_no_trace, one_that_was_cut_off_is_run_again};
 }
 
 mod schemas {
@@ -253,5 +257,30 @@ async fn one_that_was_cut_off_is_run_again<D: TestDb>(db: D) {
         works(&fence, "after half a migration").await;
         let all = migrate::steps::<D::Db>(None, "").unwrap().len() as i64;
         assert_eq!(db.int("SELECT count(*) FROM fenced_job_migrations WHERE success").await, all);
+    }
+}
+
+/// The connection is lost at each kind of statement, and the replica then starts again.
+async fn a_crash_in_the_first_start_leaves_no_trace(db: InnoDb) {
+    const SCHEMA: &str = "SELECT CAST(CONCAT(TABLE_NAME, ' ', TABLE_COMMENT) AS CHAR)
+        FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE() ORDER BY 1";
+    db.fence().await;
+    let undisturbed = db.sql(SCHEMA).await.values;
+    let statements = [
+        "GET_LOCK",
+        "lease_name   VARBINARY",
+        "COMMENT 'fenced_job_home'",
+        "DELETE FROM",
+        "oldest compatible format",
+        "revision_6",
+        "RELEASE_LOCK",
+    ];
+    for statement in statements {
+        let db = db.another().await;
+        let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+        proxy.set_at(statement, Mode::Cut);
+        builder.build().await.expect_err(statement);
+        db.fence().await;
+        assert_eq!(db.sql(SCHEMA).await.values, undisturbed, "{statement}");
     }
 }

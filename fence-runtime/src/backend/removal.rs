@@ -1,0 +1,159 @@
+//! Finds what a fence has created and what depends on that, and writes the SQL that removes it.
+
+// Without the command, only `migrate::uninstall_steps` uses this.
+#![cfg_attr(not(feature = "cli"), allow(dead_code))]
+
+use super::{
+    Conn, Protocol, Query, Sql, Tables, Values, fetch,
+    objects::{self, LEASES, MIGRATIONS},
+    protect::joined,
+    statements,
+};
+
+/// Replaces the name of fence's schema, and its dot, in the SQL of a view, routine or trigger.
+pub(super) const OWN_SCHEMA: &str = "fence_own_schema_";
+
+/// Begins a script whose checks are statements of their own.
+pub(super) const STOP_AT_ERROR: &str =
+    "-- Removes fence. Stop at the first error: a check that fails has the reason in its error.\n";
+
+/// The tables whose loss an operator must know of, and what one of their rows is.
+const CONTENTS: [(&str, &str); 7] = [
+    (LEASES, "leases, with their fencing tokens and pauses"),
+    ("fenced_job_done", "records of finished work"),
+    ("fenced_job_schedules", "schedules"),
+    ("fenced_job_work", "units of open, unfinished or dismissed work"),
+    ("fenced_job_steps", "results of steps"),
+    ("fenced_job_history", "history entries"),
+    ("fenced_job_state", "schedules and attempts of format 5 or 6"),
+];
+
+statements! {
+    FIND_HELD_LEASES = "
+        SELECT lease_name AS name FROM {leases} WHERE leased_until > {clock}
+        ORDER BY lease_name LIMIT 10";
+}
+
+/// A database's SQL for the removal. If the tables name no schema, it uses the current one.
+pub trait Removal: Sql {
+    /// The statements that the command puts before and after the [steps](Self::removal).
+    const AROUND_REMOVAL: (&'static str, Option<&'static str>);
+
+    /// Selects `name`, with the table prefix, of each of fence's routines.
+    fn find_routines(_tables: &Tables) -> Option<String> {
+        None
+    }
+    /// Selects `schema_name`, `table_name` and `name` of each trigger of this fence.
+    fn find_triggers(tables: &Tables) -> String;
+    /// Selects the kind and the name, as `name`, of each other object that uses one of fence's.
+    fn find_dependents(tables: &Tables) -> String;
+    /// The name and the SQL of each step. They fail before they drop anything if a lease is held or
+    /// an object depends on fence, and no run can start after that check. Without `triggers`, they
+    /// either find the triggers themselves, or fail in the same way if there are any.
+    fn removal(tables: &Tables, triggers: Option<&[Trigger]>) -> Vec<(&'static str, String)>;
+    /// The message for a removal that has stopped half-way, if it has left a sign.
+    fn unfinished_removal(_conn: &mut Conn<Self>, _tables: &Tables) -> impl Query<Option<String>> {
+        async { Ok(None) }
+    }
+    /// The GRANT without which this login might not see or drop everything.
+    fn missing_grant(_conn: &mut Conn<Self>, _tables: &Tables) -> impl Query<Option<String>> {
+        async { Ok(None) }
+    }
+}
+
+/// A trigger that fence has put on a table of the service.
+pub struct Trigger {
+    pub(crate) schema: String,
+    pub(crate) table: String,
+    pub(super) name: String,
+}
+
+/// What the catalog and the tables show of one fence.
+pub(crate) struct Installation {
+    /// How many tables, views and routines it has.
+    pub(crate) objects: usize,
+    pub(crate) triggers: Vec<Trigger>,
+    /// Each kind of row that it has, with their number.
+    pub(crate) contents: Vec<(&'static str, u64)>,
+    /// At most ten.
+    pub(crate) held_leases: Vec<String>,
+    pub(crate) dependents: Vec<String>,
+    /// A later release has migrated it, so it may have objects that this one does not know.
+    pub(crate) is_newer: bool,
+}
+
+impl Installation {
+    /// Any of the fence's objects may be missing.
+    pub(crate) async fn read<P: Protocol>(
+        conn: &mut Conn<P>,
+        tables: &Tables,
+    ) -> sqlx::Result<Self> {
+        let mut relations = P::relations(conn, tables).await?;
+        relations.retain(|name| objects::relations().any(|own| own == name));
+        let exists = |table: &str| relations.iter().any(|name| name == table);
+        let mut found = Self {
+            objects: relations.len(),
+            triggers: Vec::new(),
+            contents: Vec::new(),
+            held_leases: Vec::new(),
+            dependents: names::<P>(conn, &P::find_dependents(tables)).await?,
+            is_newer: false,
+        };
+        if let Some(sql) = P::find_routines(tables) {
+            found.objects += names::<P>(conn, &sql).await?.len();
+        }
+        for row in fetch::<P>(conn, &P::find_triggers(tables)).await? {
+            found.triggers.push(Trigger {
+                schema: row.text("schema_name")?,
+                table: row.text("table_name")?,
+                name: row.text("name")?,
+            });
+        }
+        for (table, kind) in CONTENTS.into_iter().filter(|(table, _)| exists(table)) {
+            let sql = format!("SELECT COUNT(*) AS total FROM {}", tables.name(table));
+            for row in fetch::<P>(conn, &sql).await? {
+                found.contents.push((kind, row.count("total")?));
+            }
+        }
+        if exists(LEASES) {
+            let sql = FIND_HELD_LEASES.inline::<P>(tables, &Values::default());
+            found.held_leases = names::<P>(conn, &sql).await?;
+        }
+        if exists(MIGRATIONS) {
+            let (records, known) = (tables.migrations(), P::MIGRATIONS.len());
+            let sql = format!("SELECT 1 FROM {records} WHERE version > {known}");
+            found.is_newer = !fetch::<P>(conn, &sql).await?.is_empty();
+        }
+        Ok(found)
+    }
+}
+
+/// Runs one step. After an error the connection must be closed.
+pub(crate) async fn execute<P: Protocol>(conn: &mut Conn<P>, sql: &str) -> sqlx::Result<()> {
+    fetch::<P>(conn, sql).await.map(drop)
+}
+
+async fn names<P: Protocol>(conn: &mut Conn<P>, sql: &str) -> sqlx::Result<Vec<String>> {
+    fetch::<P>(conn, sql).await?.iter().map(|row| row.text("name")).collect()
+}
+
+/// These names with the table prefix, as a list of literals. A prefix has no special character.
+pub(super) fn literals(tables: &Tables, names: impl IntoIterator<Item: AsRef<str>>) -> String {
+    joined(names, ", ", |name| format!("'{}{name}'", tables.parts().1))
+}
+
+/// An expression: the regular expression for a use of one of fence's objects, in SQL that has
+/// [`OWN_SCHEMA`], no quotes around names, and a space at each end. A name without a schema counts
+/// if the condition `is_in_schema` holds.
+pub(super) fn use_pattern(
+    tables: &Tables,
+    routines: &[&'static str],
+    is_in_schema: &str,
+) -> String {
+    let names = joined(objects::relations().chain(routines.iter().copied()), "|", str::to_owned);
+    format!(
+        "CONCAT('[^a-z0-9_.-]({OWN_SCHEMA})', CASE WHEN {is_in_schema} THEN '?' ELSE '' END, \
+         '{}({names})[^a-z0-9_]')",
+        tables.parts().1
+    )
+}
