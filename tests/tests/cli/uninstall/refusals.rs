@@ -2,7 +2,11 @@
 
 use std::process::Stdio;
 
-use fence_tests::{app::eventually, parked::Parked, stepper::within};
+use fence_tests::{
+    app::eventually,
+    parked::Parked,
+    stepper::{processes, within},
+};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::*;
@@ -76,20 +80,21 @@ async fn a_lease_that_is_acquired_after_the_last_query<D: TestDb>(db: D) {
     let mut acquire = begin_acquire(&db).await;
     let installed = objects(&db).await;
     let waiting = match D::NAME {
-        "postgres" => {
-            "SELECT count(*) FROM pg_stat_activity
-              WHERE datname = current_database() AND wait_event_type = 'Lock'"
-        }
-        _ => {
-            "SELECT count(*) FROM information_schema.PROCESSLIST
-              WHERE DB = DATABASE() AND STATE LIKE '%metadata lock%'"
-        }
+        "postgres" => "pg_stat_activity WHERE datname = current_database() \
+                       AND wait_event_type = 'Lock'"
+            .to_owned(),
+        _ => format!(
+            "{} WHERE DB = DATABASE() AND STATE LIKE '%metadata lock%'",
+            processes(db.is_mariadb())
+        ),
     };
+    let waiting = format!("SELECT count(*) FROM {waiting}");
     let (applied, ()) = tokio::join!(apply_steps(&db), async {
-        eventually("the removal waits for the table", async || db.int(waiting).await == 1).await;
+        eventually("the removal waits for the table", async || db.int(&waiting).await == 1).await;
         D::run(&mut acquire, "COMMIT").await.unwrap();
     });
-    assert!(applied.unwrap_err().to_lowercase().contains("constraint"));
+    let error = applied.unwrap_err();
+    assert!(error.to_lowercase().contains("constraint"), "{error}");
     assert_eq!(objects(&db).await, installed);
     db.fence().await.run(token_of("afterwards")).await.unwrap();
 }
