@@ -31,6 +31,7 @@ pub mod pool_owner;
 pub mod process;
 mod programs;
 pub mod proxy;
+pub mod recording;
 pub mod refuse;
 pub mod rows;
 pub mod servers;

@@ -72,6 +72,9 @@ impl Route for sqlx::mysql::MySqlConnectOptions {
     }
 }
 
+/// A connection's number, and the bytes of one read from its client.
+pub type Piece = (u64, Vec<u8>);
+
 /// A proxy; it ends with the value.
 pub struct Proxy {
     address: SocketAddr,
@@ -87,8 +90,8 @@ struct Shared {
     trap: Mutex<Option<(Trigger, Fault)>>,
     /// Replacements in the requests of MySQL's clients: each first string becomes the second.
     rewrites: Mutex<Vec<(String, String)>>,
-    /// The requests of each connection, while they are recorded.
-    recorded: Mutex<Option<HashMap<SocketAddr, String>>>,
+    /// The requests in their order, while they are recorded.
+    recorded: Mutex<Option<Vec<Piece>>>,
     severed: AtomicBool,
     /// True once severed requests may reach the server.
     delivered: watch::Sender<bool>,
@@ -183,12 +186,22 @@ impl Proxy {
 
     /// Starts a new recording of requests.
     pub fn record(&self) {
-        *self.shared.recorded.lock().unwrap() = Some(HashMap::new());
+        *self.shared.recorded.lock().unwrap() = Some(Vec::new());
     }
 
     /// Ends the recording, and returns the requests of each connection.
     pub fn recorded(&self) -> Vec<String> {
-        self.shared.recorded.lock().unwrap().take().expect("a recording").into_values().collect()
+        let mut requests = HashMap::<u64, String>::new();
+        let pieces = self.shared.recorded.lock().unwrap().take().expect("a recording");
+        for (connection, bytes) in pieces {
+            requests.entry(connection).or_default().push_str(&String::from_utf8_lossy(&bytes));
+        }
+        requests.into_values().collect()
+    }
+
+    /// Removes and returns the requests that are recorded so far. The recording continues.
+    pub fn take_recorded(&self) -> Vec<Piece> {
+        std::mem::take(self.shared.recorded.lock().unwrap().as_mut().expect("a recording"))
     }
 
     /// Where it listens.
@@ -305,7 +318,7 @@ impl Drop for Proxy {
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     while let Ok((client, _)) = listener.accept().await {
-        shared.connections.fetch_add(1, Ordering::Relaxed);
+        let number = shared.connections.fetch_add(1, Ordering::Relaxed);
         let (server, shared) = (shared.server.lock().unwrap().clone(), Open::new(&shared));
         tokio::spawn(async move {
             let shared = &shared.0;
@@ -317,7 +330,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             let (from_client, to_client) = client.into_split();
             let (from_server, to_server) = server.into_split();
             let last = Arc::new(Mutex::new(Direction::Answer));
-            let own = ConnectionFaults::default();
+            let own = ConnectionFaults { number, ..ConnectionFaults::default() };
             let requests = pump(from_client, to_server, Direction::Request, shared, &last, &own);
             let answers = pump(from_server, to_client, Direction::Answer, shared, &last, &own);
             // Whichever side ends, both are closed: half-open connections are not what is tested
@@ -333,6 +346,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 /// The faults of a single connection.
 #[derive(Default)]
 struct ConnectionFaults {
+    number: u64,
     /// The latest request was a ping.
     is_pinging: AtomicBool,
     severed: Notify,
@@ -429,10 +443,8 @@ async fn pump(
             own.is_pinging.store(PINGS.contains(&piece), Ordering::SeqCst);
             let separators = piece.windows(2).filter(|pair| pair == b"; ").count();
             shared.separators.fetch_add(separators as u64, Ordering::Relaxed);
-            if let Some(recorded) = &mut *shared.recorded.lock().unwrap()
-                && let Ok(client) = from.peer_addr()
-            {
-                recorded.entry(client).or_default().push_str(&String::from_utf8_lossy(piece));
+            if let Some(recorded) = &mut *shared.recorded.lock().unwrap() {
+                recorded.push((own.number, piece.to_vec()));
             }
         }
         let before = std::mem::replace(&mut *last.lock().unwrap(), direction);

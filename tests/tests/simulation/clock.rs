@@ -13,7 +13,7 @@ use fence_tests::{
     servers::{InnoDb, PostgresDb, SqliteDb, TestDb},
 };
 use libsqlite3_sys as sqlite;
-use sqlx::{Pool, mysql::MySqlSslMode, pool::PoolOptions};
+use sqlx::{Pool, SqliteConnection, mysql::MySqlSslMode, pool::PoolOptions};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -43,41 +43,43 @@ pub trait Settable: TestDb {
 
 impl Settable for SqliteDb {
     async fn install(&self, now: &Now) -> Pool<sqlx::Sqlite> {
-        unsafe extern "C" fn julian_day(
-            call: *mut sqlite::sqlite3_context,
-            _: c_int,
-            _: *mut *mut sqlite::sqlite3_value,
-        ) {
-            // SAFETY: the user data is the leaked clock below.
-            unsafe {
-                let now = (*sqlite::sqlite3_user_data(call).cast::<AtomicI64>()).load(SeqCst);
-                sqlite::sqlite3_result_double(call, now as f64 / 86_400.0 + 2_440_587.5);
-            }
-        }
         let now: &'static Now = Box::leak(Box::new(now.clone()));
-        let options = PoolOptions::<sqlx::Sqlite>::new().after_connect(move |conn, _| {
-            Box::pin(async move {
-                let mut handle = conn.lock_handle().await?;
-                // SAFETY: the connection is locked, and the clock is never freed.
-                let code = unsafe {
-                    sqlite::sqlite3_create_function_v2(
-                        handle.as_raw_handle().as_ptr(),
-                        c"julianday".as_ptr(),
-                        1,
-                        sqlite::SQLITE_UTF8,
-                        Arc::as_ptr(now).cast_mut().cast(),
-                        Some(julian_day),
-                        None,
-                        None,
-                        None,
-                    )
-                };
-                assert_eq!(code, sqlite::SQLITE_OK);
-                Ok(())
-            })
-        });
+        let options = PoolOptions::<sqlx::Sqlite>::new()
+            .after_connect(move |conn, _| Box::pin(replace_julianday(conn, now)));
         options.connect_lazy_with(self.options("simulated"))
     }
+}
+
+/// Gives the clock to one connection to SQLite.
+pub async fn replace_julianday(conn: &mut SqliteConnection, now: &'static Now) -> sqlx::Result<()> {
+    unsafe extern "C" fn julian_day(
+        call: *mut sqlite::sqlite3_context,
+        _: c_int,
+        _: *mut *mut sqlite::sqlite3_value,
+    ) {
+        // SAFETY: the user data is the static clock below.
+        unsafe {
+            let now = (*sqlite::sqlite3_user_data(call).cast::<AtomicI64>()).load(SeqCst);
+            sqlite::sqlite3_result_double(call, now as f64 / 86_400.0 + 2_440_587.5);
+        }
+    }
+    let mut handle = conn.lock_handle().await?;
+    // SAFETY: the connection is locked, and the clock is never freed.
+    let code = unsafe {
+        sqlite::sqlite3_create_function_v2(
+            handle.as_raw_handle().as_ptr(),
+            c"julianday".as_ptr(),
+            1,
+            sqlite::SQLITE_UTF8,
+            Arc::as_ptr(now).cast_mut().cast(),
+            Some(julian_day),
+            None,
+            None,
+            None,
+        )
+    };
+    assert_eq!(code, sqlite::SQLITE_OK);
+    Ok(())
 }
 
 impl Settable for PostgresDb {

@@ -2,8 +2,6 @@
 //!
 //! After a deliberate change of fence's SQL, rewrite those files with `FENCE_TEST_RECORD=1`.
 
-use std::path::Path;
-
 use fence_runtime::{Error, Work};
 use fence_tests::{
     app::eventually,
@@ -11,6 +9,7 @@ use fence_tests::{
     jobs::job,
     parked::HOUR,
     proxy::{Proxy, Route},
+    recording::assert_recorded,
     servers::{ConnectOptionsOf, TestDb},
 };
 use sqlx::pool::PoolOptions;
@@ -57,11 +56,7 @@ where
     sent.sort();
     let sent = sent.join("\n-- another connection\n") + "\n";
     let file = format!("tests/databases/fenced_pool/cost/{}.txt", db.product());
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
-    if std::env::var_os("FENCE_TEST_RECORD").is_some() {
-        std::fs::write(&file, &sent).unwrap();
-    }
-    assert_eq!(sent, std::fs::read_to_string(file).unwrap().replace('\r', ""));
+    assert_recorded(&file, &sent);
 }
 
 /// One line for each statement: the name of a named one, and else its first two words.

@@ -1,6 +1,7 @@
 //! fence's statements as the server sees them: prepared once, planned well, and few.
 
 mod prepared;
+mod recorded;
 mod routines;
 mod statistics;
 
