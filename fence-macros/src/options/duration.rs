@@ -15,6 +15,7 @@ const WEEK: u64 = 7 * DAY;
 /// runtime overflows.
 const LONGEST: u64 = 365 * DAY;
 
+/// The units that messages recommend.
 pub(crate) const UNITS: &str = "`ms`, `s`, `min`, `h`, `d` or `w`";
 
 /// The meaning of `03:00`.
@@ -22,12 +23,12 @@ pub(crate) const UNITS: &str = "`ms`, `s`, `min`, `h`, `d` or `w`";
 pub(crate) enum ShortClock {
     /// Three hours or three minutes.
     Ambiguous,
+    /// Three hours.
     HoursAndMinutes,
 }
 
-/// Why a text is not a duration. Callers put the option's name in front of the message.
-#[derive(Debug)]
-pub(crate) enum Invalid {
+/// Why a text is not a duration.
+enum Invalid {
     Syntax,
     Negative,
     NoUnit,
@@ -47,8 +48,12 @@ pub(crate) enum Invalid {
 /// A number as it was written, and the length of its unit in milliseconds.
 type Term<'a> = (&'a str, u64);
 
-pub(crate) fn parse(text: &str, short_clock: ShortClock) -> Result<Duration, Invalid> {
-    let text = text.trim();
+/// The error is a message. Callers put the option's name in front of it.
+pub(crate) fn parse(text: &str, short_clock: ShortClock) -> Result<Duration, String> {
+    total(text.trim(), short_clock).map_err(|mistake| mistake.to_string())
+}
+
+fn total(text: &str, short_clock: ShortClock) -> Result<Duration, Invalid> {
     let terms = if text.starts_with(['-', '−']) {
         return Err(Invalid::Negative);
     } else if text.contains(':') {

@@ -1,37 +1,17 @@
-//! Durations as users write them in `#[fenced_job(…)]`.
+//! Durations as users write them.
 
 use std::time::Duration;
 
 use proptest::{option, prelude::*, sample::select, test_runner::RngSeed};
 
-use super::{JobOptions, Work, duration::DisplayDuration};
-use crate::diag::Errors;
+use super::duration::{DisplayDuration, ShortClock, parse};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-fn options(args: &str) -> Result<JobOptions, String> {
-    let mut errors = Errors::default();
-    let options =
-        JobOptions::parse(format!("lease = \"a\", {args}").parse().unwrap(), false, &mut errors);
-    if errors.is_empty() { Ok(options) } else { Err(errors.messages().join("\n")) }
-}
-
-fn error(args: &str) -> String {
-    options(args).err().unwrap_or_else(|| panic!("accepted: {args}"))
-}
-
-/// Uses `wait`, which has no range of its own.
 fn millis(text: &str) -> Result<u64, String> {
-    Ok(options(&format!("wait = {text:?}"))?
-        .wait
-        .unwrap()
-        .literal
-        .unwrap()
-        .as_millis()
-        .try_into()
-        .unwrap())
+    Ok(parse(text, ShortClock::Ambiguous)?.as_millis().try_into().unwrap())
 }
 
 /// The valid durations that a message quotes.
@@ -76,30 +56,9 @@ fn invalid_and_ambiguous_input_is_explained() {
         ("not a valid time", &["1:60:00", "1:5:00", ":30", "1:00:00:00", "3:00 PM", "+02:00"]),
     ] {
         for text in spellings {
-            let message = error(&format!("every = {text:?}"));
+            let message = millis(text).expect_err(text);
             assert!(message.contains(cause) && hints(&message).is_empty(), "{text}: {message}");
         }
-    }
-}
-
-#[test]
-fn an_offset_can_be_a_time_of_day() {
-    for (text, expected) in [("03:00", 3 * HOUR), ("0:30", 30 * MINUTE), ("23:59:59", DAY - 1000)] {
-        let work = options(&format!("every = \"1 day\", offset = {text:?}")).unwrap().work;
-        let Some(Work::Every { offset: Some(offset), .. }) = work else { panic!("{text}") };
-        assert_eq!(offset.literal, Some(Duration::from_millis(expected)));
-    }
-    assert!(error(r#"every = "1h", offset = "00:30""#).contains("ambiguous"));
-    assert!(!error(r#"offset = "03:00""#).contains("ambiguous"));
-}
-
-#[test]
-fn hints_for_unquoted_values_keep_the_meaning() {
-    for value in ["300", "1M", "-5s"] {
-        assert_eq!(hints(&error(&format!("wait = {value}"))), [0; 0], "{value}");
-    }
-    for value in ["90m", "1h30min", "1.5h"] {
-        assert_eq!(hints(&error(&format!("every = {value}"))), [90 * MINUTE], "{value}");
     }
 }
 
@@ -179,15 +138,6 @@ proptest! {
         match millis(&text) {
             Ok(millis) => prop_assert!(millis <= 365 * DAY),
             Err(message) => prop_assert!(hints(&message).is_empty(), "{}", message),
-        }
-    }
-
-    #[test]
-    fn a_suggested_ttl_is_accepted(renew in prop_oneof![1..100_u64, 1..DAY]) {
-        let renew = format!("renew = \"{renew}ms\"");
-        for ttl in hints(&error(&renew)) {
-            let both = format!("{renew}, ttl = \"{ttl}ms\"");
-            prop_assert_eq!(options(&both).err(), None);
         }
     }
 }

@@ -24,6 +24,8 @@ use crate::{
 mod cron_syntax;
 pub(crate) mod duration;
 #[cfg(test)]
+mod duration_option_tests;
+#[cfg(test)]
 mod duration_tests;
 mod every;
 pub(crate) mod expression;
@@ -382,7 +384,7 @@ fn take_duration(
 
 fn duration_literal(key: &str, value: &Expr, clock: ShortClock) -> Result<Duration, String> {
     if let Some(text) = string(value) {
-        return duration::parse(&text.value(), clock).map_err(|mistake| mistake.to_string());
+        return duration::parse(&text.value(), clock);
     }
     let found = diag::source(value);
     let fix = match duration::parse(&found, clock) {

@@ -150,7 +150,7 @@ fn max_attempts(value: &Expr) -> Result<u32, String> {
 
 fn quoted_duration(value: &Expr) -> Result<Duration, String> {
     let text = string(value).ok_or("must be a duration in quotes, such as \"2h\"")?;
-    duration::parse(&text.value(), ShortClock::Ambiguous).map_err(|it| it.to_string())
+    duration::parse(&text.value(), ShortClock::Ambiguous)
 }
 
 fn start_within(value: &Expr) -> Result<Duration, String> {
@@ -224,7 +224,7 @@ fn backoff(value: &Expr) -> Result<(Duration, Duration), String> {
     if text.contains("...") {
         return Err("has three dots: write two, as in \"30s..1h\"".into());
     }
-    let parse = |text| duration::parse(text, ShortClock::Ambiguous).map_err(|e| e.to_string());
+    let parse = |text| duration::parse(text, ShortClock::Ambiguous);
     let (first, cap) = match text.split_once("..") {
         Some((first, cap)) => (parse(first)?, parse(cap.strip_prefix('=').unwrap_or(cap))?),
         None => parse(&text).map(|first| (first, first.max(DEFAULT_CAP)))?,

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use jiff::Timestamp;
 
-use super::{cron_schedule::CronSchedule, cron_syntax::expression, zones::zone};
+use super::cron_syntax::expression;
 
 const DAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
@@ -64,31 +63,6 @@ fn both_readings_of_weekday_numbers_mean_what_was_typed() {
     }
 }
 
-#[test]
-fn both_readings_of_a_day_with_a_weekday_mean_what_was_typed() {
-    let mut rng = Rng::with_seed(4);
-    let start: Timestamp = "2027-01-01T00:00Z".parse().unwrap();
-    let dates = |text: &str| {
-        let schedule = CronSchedule::parse(text, "UTC").unwrap();
-        Vec::from_iter(schedule.after(start).map(|it| it.date()).take_while(|it| it.year() == 2027))
-    };
-    let year = dates("0 3 * * *");
-    for _ in 0..30 {
-        let (from, single, weekday) = (rng.i8(1..=25), rng.i8(1..=31), rng.i8(0..7));
-        let to = from + rng.i8(1..=6);
-        let text = format!("0 3 {from}-{to},{single} * {weekday}");
-        let error = expression(&text).unwrap_err();
-        let [both, by_day, rest] = [3, 5, 7].map(|at| dates(error.split('`').nth(at).unwrap()));
-        for date in &year {
-            let is_day = (from..=to).contains(&date.day()) || date.day() == single;
-            let is_weekday = date.weekday().to_sunday_zero_offset() == weekday;
-            let runs = by_day.iter().chain(&rest).filter(|it| *it == date).count();
-            assert_eq!(both.contains(date), is_day && is_weekday, "{text} on {date}");
-            assert_eq!(runs, usize::from(is_day || is_weekday), "{text} on {date}");
-        }
-    }
-}
-
 /// Quartz has no weekday 0, so these are crontab's.
 #[test]
 fn a_zero_settles_the_weekdays_and_is_stored_readably() {
@@ -137,86 +111,6 @@ fn what_croner_accepts_keeps_its_text_and_meaning() {
 }
 
 #[test]
-fn the_hint_for_an_offset_has_that_offset() {
-    for hours in -12..=14_i32 {
-        let forms = [format!("{hours:+}"), format!("{hours:+03}:00"), format!("{hours:+03}00")];
-        for typed in ["GMT", "utc", "UTC ", ""]
-            .into_iter()
-            .flat_map(|it| forms.iter().map(move |form| format!("{it}{form}")))
-        {
-            let found = zone(&typed).or_else(|error| zone(error.split('"').nth(3).unwrap()));
-            assert_eq!(
-                found.unwrap().to_offset(Timestamp::UNIX_EPOCH).seconds(),
-                hours * 3600,
-                "{typed}"
-            );
-        }
-    }
-}
-
-#[test]
-fn a_schedule_describes_itself_and_lists_its_times() {
-    for (text, words, times) in [
-        ("30 2 * * *", "At 02:30", "03-28 03:00, 03-29 02:30"),
-        ("*/20 * * * *", "Every 20 minutes", "03-27 13:20, 03-27 13:40"),
-        ("*/45 */5 * * *", "0 and 45", "03-27 15:00, 03-27 15:45"),
-        ("0 6 L-1 * *", "on the day before the last day", "03-30 06:00, 04-29 06:00"),
-        ("0 6 L-4 * *", "4 days before the last day", "04-26 06:00, 05-27 06:00"),
-    ] {
-        let schedule = CronSchedule::parse(text, "Europe/Berlin").unwrap();
-        assert!(schedule.describe().contains(words), "{}", schedule.describe());
-        let next = schedule.after("2027-03-27T12:00Z".parse().unwrap()).take(2);
-        assert_eq!(
-            Vec::from_iter(next.map(|it| it.strftime("%m-%d %H:%M").to_string())).join(", "),
-            times
-        );
-    }
-}
-
-fn description(text: &str) -> String {
-    CronSchedule::parse(text, "UTC").unwrap().describe()
-}
-
-#[test]
-fn the_description_names_days_that_some_months_lack() {
-    for (text, days) in [
-        ("0 0 31 * *", "31"),
-        ("0 0 30 * *", "30"),
-        ("0 0 29 * *", "29"),
-        ("0 0 29 FEB *", "29"),
-        ("0 0 31W * *", "31"),
-        ("0 0 15,30 * *", "30"),
-        ("0 0 30-31 * *", "30"),
-        ("0 0 29,31 * *", "29 or 31"),
-        ("0 0 0 31 3,6,9,12 ?", "31"),
-    ] {
-        let expected = format!(". Months without day {days} skip that run; `L` is the last day");
-        assert!(description(text).contains(&expected), "{}", description(text));
-    }
-    let fifth_friday = description("0 0 * * FRI#5");
-    assert!(fifth_friday.contains("skip that run; `#L` is the last"), "{fifth_friday}");
-}
-
-#[test]
-fn the_description_has_no_warning_if_no_month_is_too_short() {
-    for text in [
-        "@monthly",
-        "31 0 * * *",
-        "0 0 28 * *",
-        "0 0 L * *",
-        "0 0 L-2 * *",
-        "0 0 30,L * *",
-        "0 0 */2 * *",
-        "0 0 10-31 * *",
-        "0 0 31 DEC *",
-        "0 0 30 3,6,9,12 *",
-        "0 0 * * FRI#4",
-    ] {
-        assert!(!description(text).contains("skip"), "{text}: {}", description(text));
-    }
-}
-
-#[test]
 fn the_error_for_a_weekday_step_names_an_interval_of_weeks() {
     for (weekday, options) in [
         ("MON/2", r#"`every = "2w", offset = "4d"`"#),
@@ -234,5 +128,45 @@ fn the_advice_to_use_two_jobs_warns_that_their_periods_overlap() {
     for text in ["0 3 1 * MON", "0 3 L * MON"] {
         let error = expression(text).unwrap_err();
         assert!(error.contains("Each job's periods cover all time"), "{error}");
+    }
+}
+
+#[test]
+fn mistakes_name_their_fix() {
+    for (text, expected) in [
+        ("", "has 0 fields: write `minute hour"),
+        ("0 0 30 2 *", "never fires"),
+        ("0 0 15 * +MON#1", "never fires"),
+        ("H/15 * * * *", "Jenkins derives a minute"),
+        ("0 0 L-28 * *", "up to 27 days"),
+        ("0 0 L-1 * +MON", "no other day"),
+        ("0 0 1,L-1 * *", "no other day"),
+        ("0 0 28-3/2 * *", "list the days"),
+        ("0 0 0/2 * *", "invalid day `0/2`"),
+        ("0/90 * * * *", "minute field restarts after 60"),
+        ("0 0 * * 1/2", "write `MON-SUN/2` or `MON-SAT/2`"),
+        (&format!("{} * * * *", ["9-8/2"; 9].join(",")), "once its ranges are split"),
+        ("0 24 * * *", "invalid hour `24`: use 0-23"),
+        ("*/90 * * * *", "minute field restarts after 60"),
+        ("0 0 3 ? * 2", "`0 0 3 ? * MON` for Quartz, or `0 0 3 ? * TUE` for crontab"),
+        ("0 3 ? * 6L *", "`0 3 ? * FRI#L` for Quartz, or `0 3 ? * SAT#L` for crontab"),
+        ("0 3 1-7 * mon", "write `0 3 1-7 * +MON`; for either, use two jobs"),
+        ("0 3 2,9 * MON", "`0 3 2,9 * *` and `0 3 1,3-8,10-31 * +MON`"),
+        ("0 6 +13 * *", "invalid day `+13`"),
+        ("0 0 3 * * * 2027", "the year `2027`"),
+        ("0 3 * * * Europe/Berlin", "move it to `tz`"),
+        ("CRON_TZ=UTC 0 3 * * *", "move it to `tz`"),
+        ("cron(0 12 * * ? *)", "is inside `cron(…)`"),
+        ("0 2 * * * # nightly", "has a comment"),
+        ("0 2 * * * /usr/bin/bill", "has a command"),
+        ("0 0 1, 15 * *", "lists without spaces"),
+        ("@every 5m", "`every` for an interval"),
+        ("0 3 * * \u{1b}", "character '\\u{1b}'"),
+        (&"1,".repeat(200), "has 400 bytes"),
+        ("Hourly", "write \"@hourly\""),
+        ("often", "has 1 field"),
+    ] {
+        let error = expression(text).expect_err(expected);
+        assert!(error.contains(expected), "{error}");
     }
 }

@@ -4,6 +4,8 @@
 mod cron;
 #[cfg(feature = "cron")]
 pub(crate) mod cron_schedule;
+#[cfg(all(test, feature = "cron"))]
+mod cron_schedule_tests;
 #[cfg(feature = "cron")]
 mod cron_syntax;
 #[cfg(all(test, feature = "cron"))]
@@ -31,5 +33,7 @@ pub(crate) mod unused_steps;
 pub(crate) mod work;
 #[cfg(feature = "cron")]
 mod zone_names;
+#[cfg(all(test, feature = "cron"))]
+mod zone_names_tests;
 #[cfg(feature = "cron")]
 mod zones;

@@ -4,7 +4,7 @@ use std::{collections::HashSet, iter::successors, sync::Arc, time::Duration};
 
 use jiff::{
     Timestamp,
-    tz::{Offset, TimeZone, TimeZoneDatabase},
+    tz::{Offset, TimeZone},
 };
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
     period::Times,
     schedule::{Occurrence, Schedule},
     work::Work,
-    zone_names, zones,
+    zones,
 };
 
 const HOUR: i64 = 3_600_000_000;
@@ -124,50 +124,10 @@ fn text_is_canonical_and_parses_again() {
 #[test]
 fn mistakes_name_their_fix() {
     let cron = |expression: &str| Work::cron(expression, "UTC");
-    let zone = |zone: &str| Work::cron("@daily", zone);
     let second = Duration::from_secs(1);
     for (work, expected) in [
-        (cron(""), "has 0 fields: write `minute hour"),
         (cron("0 0 30 2 *"), "never fires"),
-        (cron("0 0 15 * +MON#1"), "never fires"),
-        (cron("H/15 * * * *"), "Jenkins derives a minute"),
-        (cron("0 0 L-28 * *"), "up to 27 days"),
-        (cron("0 0 L-1 * +MON"), "no other day"),
-        (cron("0 0 1,L-1 * *"), "no other day"),
-        (cron("0 0 28-3/2 * *"), "list the days"),
-        (cron("0 0 0/2 * *"), "invalid day `0/2`"),
-        (cron("0/90 * * * *"), "minute field restarts after 60"),
-        (cron("0 0 * * 1/2"), "write `MON-SUN/2` or `MON-SAT/2`"),
-        (cron(&format!("{} * * * *", ["9-8/2"; 9].join(","))), "once its ranges are split"),
-        (cron("0 24 * * *"), "invalid hour `24`: use 0-23"),
-        (cron("*/90 * * * *"), "minute field restarts after 60"),
-        (cron("0 0 3 ? * 2"), "`0 0 3 ? * MON` for Quartz, or `0 0 3 ? * TUE` for crontab"),
-        (cron("0 3 ? * 6L *"), "`0 3 ? * FRI#L` for Quartz, or `0 3 ? * SAT#L` for crontab"),
-        (cron("0 3 1-7 * mon"), "write `0 3 1-7 * +MON`; for either, use two jobs"),
-        (cron("0 3 2,9 * MON"), "`0 3 2,9 * *` and `0 3 1,3-8,10-31 * +MON`"),
-        (cron("0 6 +13 * *"), "invalid day `+13`"),
-        (cron("0 0 3 * * * 2027"), "the year `2027`"),
-        (cron("0 3 * * * Europe/Berlin"), "move it to `tz`"),
-        (cron("CRON_TZ=UTC 0 3 * * *"), "move it to `tz`"),
-        (cron("cron(0 12 * * ? *)"), "is inside `cron(…)`"),
-        (cron("0 2 * * * # nightly"), "has a comment"),
-        (cron("0 2 * * * /usr/bin/bill"), "has a command"),
-        (cron("0 0 1, 15 * *"), "lists without spaces"),
-        (cron("@every 5m"), "`every` for an interval"),
-        (cron("0 3 * * \u{1b}"), "character '\\u{1b}'"),
-        (cron(&"1,".repeat(200)), "has 400 bytes"),
-        (zone("new york"), "write \"America/New_York\""),
-        (zone("+05:30"), "use an IANA name"),
-        (zone("Europe/Cordoba"), "use an IANA name"),
-        (zone("central"), "\"Canada/Central\" or \"US/Central\""),
-        (zone(""), "use an IANA name"),
-        (zone("Etc/Unknown"), "not a known time zone"),
-        (zone("localtime"), "differ between replicas"),
-        (zone("EST"), "ignores daylight saving time: use an IANA name, such as \"America/New_York"),
-        (zone("pst"), "such as \"America/Los_Angeles\""),
-        (zone("CST"), "\"America/Chicago\" or \"Asia/Shanghai\""),
-        (cron("Hourly"), "write \"@hourly\""),
-        (cron("often"), "has 1 field"),
+        (Work::cron("@daily", "new york"), "write \"America/New_York\""),
         (cron("@daily").catch_up(101), "at most 100"),
         (Work::once("a").catch_up(1), "requires `cron` or `every`"),
         (Work::once("a").starts("2027-03-01"), "`starts` requires `cron` or `every`"),
@@ -184,16 +144,6 @@ fn mistakes_name_their_fix() {
         let error = work.policy("job").expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
     }
-}
-
-#[test]
-fn zones_need_no_system_database() {
-    let zone = zone_names::find(
-        [&TimeZoneDatabase::none(), &TimeZoneDatabase::bundled()],
-        "Europe/Berlin",
-    )
-    .unwrap();
-    assert_eq!(zone.to_offset("2027-07-01T00:00Z".parse().unwrap()).seconds(), 7200);
 }
 
 #[test]
