@@ -31,6 +31,9 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
+/// The code of the crates that users get.
+const SOURCES: [&str; 3] = ["fence-runtime/src", "fence-runtime/syntax/src", "fence-macros/src"];
+
 const RUNTIME: &str = "text order error limits model plan telemetry backend migrate connection \
                        run_state keeper state prune driver sealed tx fenced_pool job run fence \
                        scheduler admin macro_support testing dashboard manual";

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use fence_syntax::duration::{self, ShortClock};
 use proptest::{prelude::*, test_runner::RngSeed};
 
-use super::{
-    JobOptions, Work,
-    duration::{self, ShortClock},
-};
+use super::{JobOptions, Work};
 use crate::diag::Errors;
 
 const MINUTE: u64 = 60_000;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use fence_syntax::duration::{DisplayDuration, ShortClock};
+
 use super::{
-    Work,
-    duration::{DisplayDuration, ShortClock},
-    duration_literal,
+    Work, duration_literal,
     key_value::{Entries, Entry},
     value::Value,
 };

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use fence_syntax::duration::{self, DisplayDuration, ShortClock, UNITS};
 use proc_macro2::{Span, TokenStream};
 use syn::{Expr, Path};
 
@@ -12,7 +13,6 @@ use crate::{
     function::params::Param,
     names::{self, Part, PlaceholderKind},
     options::{
-        duration::{DisplayDuration, ShortClock, UNITS},
         key_value::{Entries, Entry, runtime},
         lease::{Lease, Name, string},
         schedule::Policy,
@@ -20,24 +20,16 @@ use crate::{
     },
 };
 
-#[cfg(feature = "cron")]
-mod cron_syntax;
-pub(crate) mod duration;
 #[cfg(test)]
 mod duration_option_tests;
-#[cfg(test)]
-mod duration_tests;
 mod every;
 pub(crate) mod expression;
 pub(crate) mod key_value;
 pub(crate) mod lease;
 pub(crate) mod schedule;
-mod start_syntax;
 #[cfg(test)]
 mod tests;
 pub(crate) mod value;
-#[cfg(feature = "cron")]
-mod zone_names;
 
 const JOB_OPTIONS: &[&str] = &[
     "lease",

@@ -4,12 +4,11 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
+use fence_syntax::duration::{self, DisplayDuration, ShortClock};
 use syn::{Expr, ExprLit, Ident, Lit, parse_quote};
 
 use super::{
-    Work,
-    duration::{self, DisplayDuration, ShortClock},
-    expression,
+    Work, expression,
     key_value::{Entries, Entry},
     lease::string,
     value::Value,
@@ -120,7 +119,7 @@ fn check_starts(value: &Expr) -> Result<(), String> {
         Some(text) if text.contains('{') => Err("`starts` is not a template: write an expression \
             without quotes, as in `starts = tenant.since`"
             .into()),
-        Some(text) => super::start_syntax::start_time(&text).map(drop),
+        Some(text) => fence_syntax::start::start_time(&text).map(drop),
         None if diag::source(value).starts_with(|c: char| c.is_ascii_digit()) => {
             Err("`starts` must be a time in quotes, such as \"2027-03-01\"".into())
         }
@@ -279,11 +278,11 @@ fn check_text(Entry { key, value }: &Entry, is_method: bool, errors: &mut Errors
              `{key} = tenant.{key}`"
         )),
         #[cfg(feature = "cron")]
-        Some(text) if key == "cron" => super::cron_syntax::expression(&text).err(),
+        Some(text) if key == "cron" => fence_syntax::cron::expression(&text).err(),
         #[cfg(feature = "cron")]
         Some(text) => {
             let bundled = jiff::tz::TimeZoneDatabase::bundled();
-            super::zone_names::find([&bundled, jiff::tz::db()], &text).err()
+            fence_syntax::zone::find([&bundled, jiff::tz::db()], &text).err()
         }
         _ => None,
     };

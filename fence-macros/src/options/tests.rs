@@ -161,7 +161,7 @@ fn a_lease_has_a_name() {
     }
 }
 
-/// The runtime's tests have every message, and `tests/ui` the mistakes that need no feature.
+/// The tests of `fence-syntax` have every message, and `tests/ui` those that need no feature.
 #[cfg(feature = "cron")]
 #[test]
 fn literal_schedules_are_validated() {

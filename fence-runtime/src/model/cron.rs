@@ -24,8 +24,7 @@ use jiff::{
 use crate::{
     error::{Error, ErrorKind},
     model::{
-        cron_syntax, date_time, delay::MAX_WAITING_PERIODS, schedule::Occurrence,
-        searches::Searches, zones,
+        date_time, delay::MAX_WAITING_PERIODS, schedule::Occurrence, searches::Searches, zones,
     },
 };
 
@@ -89,7 +88,7 @@ impl Cron {
     }
 
     pub(super) fn new(expression: &str, zone: TimeZone) -> Result<Self, String> {
-        let (expression, pattern, days_early) = cron_syntax::expression(expression)?;
+        let (expression, pattern, days_early) = fence_syntax::cron::expression(expression)?;
         let text = format!("{expression} {}", zone.iana_name().unwrap_or("UTC"));
         let is_hourly = pattern.pattern.hours.values().len() == 24;
         let (days, longest_delay, forward, backward) = Default::default();

@@ -1,9 +1,10 @@
 //! The times and the description of a `CronSchedule`.
 
 use fastrand::Rng;
+use fence_syntax::cron::expression;
 use jiff::Timestamp;
 
-use super::{cron_schedule::CronSchedule, cron_syntax::expression};
+use super::cron_schedule::CronSchedule;
 
 #[test]
 fn both_readings_of_a_day_with_a_weekday_mean_what_was_typed() {

@@ -6,10 +6,6 @@ mod cron;
 pub(crate) mod cron_schedule;
 #[cfg(all(test, feature = "cron"))]
 mod cron_schedule_tests;
-#[cfg(feature = "cron")]
-mod cron_syntax;
-#[cfg(all(test, feature = "cron"))]
-mod cron_syntax_tests;
 mod date_time;
 pub(crate) mod delay;
 #[cfg(feature = "testing")]
@@ -27,13 +23,8 @@ mod schedule_tests;
 #[cfg(feature = "cron")]
 mod searches;
 pub(crate) mod start;
-mod start_syntax;
 pub(crate) mod status_names;
 pub(crate) mod unused_steps;
 pub(crate) mod work;
-#[cfg(feature = "cron")]
-mod zone_names;
-#[cfg(all(test, feature = "cron"))]
-mod zone_names_tests;
 #[cfg(feature = "cron")]
 mod zones;

@@ -2,9 +2,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use fence_syntax::start::start_time;
+
 use crate::{
     error::{Error, ErrorKind},
-    model::{date_time, schedule::Schedule, start_syntax::start_time},
+    model::{date_time, schedule::Schedule},
 };
 
 /// The start of the year 5000, in microseconds.

@@ -10,8 +10,6 @@ use std::{
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-use super::zone_names;
-
 /// Where jiff looks for the system's database, after `TZDIR`.
 const DIRECTORIES: [&str; 3] = ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
 
@@ -22,7 +20,7 @@ pub(super) fn zone(name: &str) -> Result<TimeZone, String> {
         directories.find(|it| it.is_dir()).is_some_and(|it| is_outdated(&it))
     });
     let (system, bundled) = (jiff::tz::db(), &TimeZoneDatabase::bundled());
-    zone_names::find(if *IS_OUTDATED { [bundled, system] } else { [system, bundled] }, name)
+    fence_syntax::zone::find(if *IS_OUTDATED { [bundled, system] } else { [system, bundled] }, name)
 }
 
 /// A database that does not state its version counts as current.

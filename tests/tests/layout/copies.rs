@@ -9,15 +9,14 @@ use std::{
 use super::{entries, files, read, root};
 
 /// Each original file or folder, and its copy.
-const COPIES: [(&str, &str); 8] = [
+const COPIES: [(&str, &str); 7] = [
     ("migrations", "fence-runtime/migrations"),
     ("LICENSE-APACHE", "fence-runtime/LICENSE-APACHE"),
+    ("LICENSE-APACHE", "fence-runtime/syntax/LICENSE-APACHE"),
     ("LICENSE-APACHE", "fence-macros/LICENSE-APACHE"),
     ("LICENSE-MIT", "fence-runtime/LICENSE-MIT"),
+    ("LICENSE-MIT", "fence-runtime/syntax/LICENSE-MIT"),
     ("LICENSE-MIT", "fence-macros/LICENSE-MIT"),
-    ("fence-runtime/src/model/cron_syntax.rs", "fence-macros/src/options/cron_syntax.rs"),
-    ("fence-runtime/src/model/start_syntax.rs", "fence-macros/src/options/start_syntax.rs"),
-    ("fence-runtime/src/model/zone_names.rs", "fence-macros/src/options/zone_names.rs"),
 ];
 
 /// The text of each file, by its path inside `path`.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag, TagEnd};
 
-use super::{files, links::all_pages, read, root};
+use super::{SOURCES, files, links::all_pages, read, root};
 
 /// The files and folders with the tested copies.
 const COPIES: [&str; 6] = [
@@ -101,7 +101,7 @@ fn normalized(code: &str) -> String {
 }
 
 fn documents() -> Vec<PathBuf> {
-    let sources = ["fence-runtime/src", "fence-macros/src"].map(|it| files(&root().join(it)));
+    let sources = SOURCES.map(|it| files(&root().join(it)));
     [all_pages(), sources.concat()].concat()
 }
 

@@ -1,6 +1,6 @@
 //! The SQL and the compiler error in the documents are real, and so are the pages that code names.
 
-use super::{files, read, root};
+use super::{SOURCES, files, read, root};
 
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     page.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
@@ -55,7 +55,7 @@ fn the_readme_shows_the_real_compiler_error() {
 /// A former page is a hidden module, so rustdoc alone would accept a link to it.
 #[test]
 fn messages_and_comments_name_current_pages() {
-    let sources = ["fence-runtime/src", "fence-macros/src"].map(|it| files(&root().join(it)));
+    let sources = SOURCES.map(|it| files(&root().join(it)));
     let mut missing = Vec::new();
     for file in sources.concat() {
         for rest in read(&file).split("manual::").skip(1) {

@@ -1,9 +1,8 @@
-//! The text form of the option `starts`. Both `fence-runtime` and `fence-macros` have this file, so
-//! that a literal and a value get the same error. A test keeps the copies equal.
+//! The text form of the option `starts`.
 
 /// Returns the date and time as `2027-03-01T00:00:00`, and the UTC offset in seconds if the text
 /// has one.
-pub(super) fn start_time(text: &str) -> Result<(String, Option<i64>), String> {
+pub fn start_time(text: &str) -> Result<(String, Option<i64>), String> {
     parse(text.trim()).ok_or_else(|| {
         let text: String = text.chars().take(60).collect();
         format!(

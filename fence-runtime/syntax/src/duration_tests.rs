@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::{option, prelude::*, sample::select, test_runner::RngSeed};
 
-use super::duration::{DisplayDuration, ShortClock, parse};
+use crate::duration::{DisplayDuration, ShortClock, parse};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;

@@ -5,7 +5,7 @@ use jiff::{
     tz::{TimeZone, TimeZoneDatabase},
 };
 
-use super::zone_names::find;
+use crate::zone::find;
 
 fn zone(name: &str) -> Result<TimeZone, String> {
     find([jiff::tz::db(), &TimeZoneDatabase::bundled()], name)

@@ -1,5 +1,4 @@
-//! Validates cron expressions. Both `fence-runtime` and `fence-macros` have this file, so that
-//! literals and run-time values get the same checks and messages. A test keeps the copies equal.
+//! Validates cron expressions.
 //!
 //! What croner rejects but has one meaning is rewritten. That form is stored, and older releases
 //! can read it, except for `L-n`.
@@ -33,10 +32,10 @@ const WEEKDAY: usize = 5;
 const LAST_CYCLE: DateTime = date(4970, 1, 1).at(0, 0, 0, 0);
 
 /// The canonical text, its pattern, and the `n` of `L-n`: by how many days the pattern is late.
-pub(crate) type Expression = (String, Cron, u8);
+pub type Expression = (String, Cron, u8);
 
 /// The error is a message.
-pub(crate) fn expression(text: &str) -> Result<Expression, String> {
+pub fn expression(text: &str) -> Result<Expression, String> {
     if text.len() > MAX_EXPRESSION_BYTES {
         return Err(format!(
             "`cron` has {} bytes: shorten it to {MAX_EXPRESSION_BYTES} with ranges or steps",

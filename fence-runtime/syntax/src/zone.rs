@@ -1,5 +1,4 @@
-//! Validates time zone names. Both `fence-runtime` and `fence-macros` have this file, so that a
-//! literal and a value get the same error. A test keeps the copies equal.
+//! Validates time zone names.
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
@@ -27,7 +26,7 @@ const ABBREVIATIONS: [(&str, &str); 17] = [
 ];
 
 /// Returns the zone from the first database that has it, or the error message.
-pub(crate) fn find(databases: [&TimeZoneDatabase; 2], name: &str) -> Result<TimeZone, String> {
+pub fn find(databases: [&TimeZoneDatabase; 2], name: &str) -> Result<TimeZone, String> {
     if name.len() > MAX_ZONE_BYTES {
         return Err(format!("`tz` has {} bytes: {FIX}", name.len()));
     }

@@ -16,11 +16,11 @@ const WEEK: u64 = 7 * DAY;
 const LONGEST: u64 = 365 * DAY;
 
 /// The units that messages recommend.
-pub(crate) const UNITS: &str = "`ms`, `s`, `min`, `h`, `d` or `w`";
+pub const UNITS: &str = "`ms`, `s`, `min`, `h`, `d` or `w`";
 
 /// The meaning of `03:00`.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum ShortClock {
+pub enum ShortClock {
     /// Three hours or three minutes.
     Ambiguous,
     /// Three hours.
@@ -49,7 +49,7 @@ enum Invalid {
 type Term<'a> = (&'a str, u64);
 
 /// The error is a message. Callers put the option's name in front of it.
-pub(crate) fn parse(text: &str, short_clock: ShortClock) -> Result<Duration, String> {
+pub fn parse(text: &str, short_clock: ShortClock) -> Result<Duration, String> {
     total(text.trim(), short_clock).map_err(|mistake| mistake.to_string())
 }
 
@@ -223,7 +223,7 @@ impl fmt::Display for Invalid {
 }
 
 /// Displays a duration in a syntax that [`parse`] reads.
-pub(crate) struct DisplayDuration(pub(crate) Duration);
+pub struct DisplayDuration(pub Duration);
 
 impl fmt::Display for DisplayDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
