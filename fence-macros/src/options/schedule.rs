@@ -280,10 +280,7 @@ fn check_text(Entry { key, value }: &Entry, is_method: bool, errors: &mut Errors
         #[cfg(feature = "cron")]
         Some(text) if key == "cron" => fence_syntax::cron::expression(&text).err(),
         #[cfg(feature = "cron")]
-        Some(text) => {
-            let bundled = jiff::tz::TimeZoneDatabase::bundled();
-            fence_syntax::zone::find([&bundled, jiff::tz::db()], &text).err()
-        }
+        Some(text) => fence_syntax::zone::check(&text).err(),
         _ => None,
     };
     if let Some(mistake) = mistake {

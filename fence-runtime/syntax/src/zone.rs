@@ -25,6 +25,11 @@ const ABBREVIATIONS: [(&str, &str); 17] = [
     ("NZST NZDT", "Pacific/Auckland"),
 ];
 
+/// Checks a name at compile time, when the zone's rules do not matter. The error is a message.
+pub fn check(name: &str) -> Result<(), String> {
+    find([&TimeZoneDatabase::bundled(), jiff::tz::db()], name).map(drop)
+}
+
 /// Returns the zone from the first database that has it, or the error message.
 pub fn find(databases: [&TimeZoneDatabase; 2], name: &str) -> Result<TimeZone, String> {
     if name.len() > MAX_ZONE_BYTES {
