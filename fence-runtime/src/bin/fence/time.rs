@@ -10,6 +10,7 @@ use jiff::{
 
 use crate::exit::{Exit, Result};
 
+/// Not the parser of `fence-syntax`, which rejects an age of more than 365 days, such as `730d`.
 pub(crate) fn parse_duration(text: &str) -> std::result::Result<Duration, &'static str> {
     let span = text.parse::<Span>().ok();
     let length = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
