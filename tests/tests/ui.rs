@@ -7,13 +7,21 @@
 //! still appear, and those of the compiler may change.
 //!
 //! What must compile is the library of `tests/ui`. It includes each case of `ui/fail` without its
-//! mistake.
+//! mistake: the twin, which its build script generates from the case's [`correction`].
+
+#[path = "../ui/correction.rs"]
+mod correction;
+#[path = "../ui/sources.rs"]
+mod sources;
 
 use std::{
     env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
+
+use correction::corrected;
+use sources::sources;
 
 /// Whether this is the compiler that wrote the `.stderr` files.
 const IS_RECORDED_COMPILER: bool = rustversion::cfg!(stable(1.100));
@@ -78,18 +86,37 @@ fn every_case_has_its_twin() {
             )
         })
         .collect();
-    let mut cases: Vec<PathBuf> = sources(&cases())
-        .iter()
-        .map(|case| case.strip_prefix(self::cases()).expect("a case").to_owned())
-        .collect();
-    for case in &cases {
-        let [mistake, twin] =
-            [self::cases().join(case), twins.join(case)].map(|file| fs::read_to_string(file).ok());
-        assert!(twin.is_some() && twin != mistake, "no twin of {}", case.display());
+    let mut uncorrected = Vec::new();
+    for case in sources(&cases()) {
+        let source = fs::read_to_string(&case).expect("a case");
+        let name = case.strip_prefix(cases()).expect("a case");
+        let own_file = fs::read_to_string(twins.join(name)).ok();
+        if corrected(&source).expect("the build script has applied it").is_some() {
+            assert!(own_file.is_none(), "two twins of {}", name.display());
+        } else {
+            let has_twin = own_file.is_some_and(|twin| twin != source);
+            assert!(has_twin, "add a correction to {}; see `ui/correction.rs`", name.display());
+            uncorrected.push(name.to_owned());
+        }
     }
     listed.sort();
-    cases.sort();
-    assert_eq!(listed, cases, "`pass/twins.rs` names every twin, and nothing else");
+    assert_eq!(listed, uncorrected, "`pass/twins.rs` names every twin's file, and nothing else");
+}
+
+#[test]
+fn a_correction_replaces_and_deletes_code() {
+    let case = "f(a);\ng();\nh();\n//- a\n//+ b\n\n//- g();\n//- h();\n";
+    let twin = Ok(Some("f(b);\n\n\n".to_owned()));
+    assert_eq!(corrected(case), twin);
+    assert_eq!(corrected(&case.replace('\n', "\r\n")), twin);
+    assert_eq!(corrected("f(a);\n"), Ok(None));
+}
+
+#[test]
+fn a_correction_must_change_exactly_one_place() {
+    for change in ["//- b\n//+ c", "//- a\n//+ c", "//+ c", "//- f\n//+ f"] {
+        assert!(corrected(&format!("f(a, a);\n{change}\n")).is_err(), "{change}");
+    }
 }
 
 fn cases() -> PathBuf {
@@ -153,19 +180,4 @@ fn messages(stderr: &str) -> impl Iterator<Item = &str> {
     stderr.lines().filter_map(|line| {
         line.strip_prefix("error: ").or_else(|| line.strip_prefix("error[E0277]: "))
     })
-}
-
-fn sources(dir: &Path) -> Vec<PathBuf> {
-    let classes = visible_entries(dir).into_iter().filter(|class| class.is_dir());
-    let mut found = Vec::from_iter(classes.flat_map(|class| visible_entries(&class)));
-    found.retain(|file| file.extension().is_some_and(|extension| extension == "rs"));
-    found.sort();
-    found
-}
-
-/// Leaves out the hidden files of editors, such as `.#case.rs`.
-fn visible_entries(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).expect("a folder of cases").map(Result::unwrap);
-    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
-    visible.map(|entry| entry.path()).collect()
 }

@@ -1,5 +1,8 @@
 //! The SQL and the compiler error in the documents are real, and so are the pages that code names.
 
+#[path = "../../ui/correction.rs"]
+mod correction;
+
 use super::{SOURCES, files, read, root};
 
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
@@ -39,13 +42,14 @@ fn the_guarantee_quotes_the_real_sql() {
 fn the_readme_shows_the_real_compiler_error() {
     let readme = read(&root().join("README.md"));
     let job = blocks(&readme, "rust")[0];
-    assert!(read(&root().join("tests/ui/pass/handles/readme.rs")).contains(job));
+    let case = read(&root().join("tests/ui/fail/handles/readme.rs"));
+    assert!(correction::corrected(&case).unwrap().unwrap().contains(job));
 
     let unfenced = job
         .replace("run: i64)", "run: i64, app: App)")
         .replace("ctx.complete(async |tx| tx.terminal(finish).await)", "finish.execute(&app.pool)")
         .replace(" // fails if no row changes", "");
-    assert!(read(&root().join("tests/ui/fail/handles/readme.rs")).contains(&unfenced));
+    assert!(case.contains(&unfenced));
 
     let recorded = read(&root().join("tests/ui/fail/handles/readme.stderr"));
     let without_path = recorded.replace(" --> fail/handles/readme.rs\n", "");

@@ -11,3 +11,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> sqlx::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- tx.connection().close().await?;
+//+ tx.connection().ping().await?;

@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- let shared: Arc<FenceCtx<Sqlite>> = Arc::new(*ctx);
+//+ let shared: Arc<&FenceCtx<Sqlite>> = Arc::new(ctx);

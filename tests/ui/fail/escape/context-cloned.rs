@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- let kept: FenceCtx<Sqlite> = ctx.clone();
+//+ let kept: &FenceCtx<Sqlite> = ctx;

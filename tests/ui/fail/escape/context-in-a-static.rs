@@ -14,3 +14,13 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, FenceToken, fenced_job};
+
+//- static KEPT: OnceLock<&FenceCtx<Sqlite>> = OnceLock::new();
+//+ static KEPT: OnceLock<FenceToken> = OnceLock::new();
+
+//- let _ = KEPT.set(ctx);
+//+ let _ = KEPT.set(ctx.fence_token());

@@ -20,3 +20,17 @@ fn keep(ctx: &'static FenceCtx<Sqlite>) {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, FenceToken, fenced_job};
+
+//- static KEPT: Cell<Option<&'static FenceCtx<Sqlite>>> = const { Cell::new(None) };
+//+ static KEPT: Cell<Option<FenceToken>> = const { Cell::new(None) };
+
+//- keep(ctx);
+//+ KEPT.set(Some(ctx.fence_token()));
+
+//- fn keep(ctx: &'static FenceCtx<Sqlite>) {
+//-     KEPT.set(Some(ctx));
+//- }

@@ -15,3 +15,11 @@ fn spawn(work: impl FnOnce() + Send + 'static) {
 }
 
 fn main() {}
+
+// Correction:
+//- spawn(move || println!("{token} {}", ctx.is_lost()));
+//+ std::thread::spawn(move || println!("{token}"));
+
+//- fn spawn(work: impl FnOnce() + Send + 'static) {
+//-     std::thread::spawn(work);
+//- }

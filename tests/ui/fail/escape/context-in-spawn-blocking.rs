@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- let blocking = tokio::task::spawn_blocking(move || ctx.fence_token().get() + token.get());
+//+ let blocking = tokio::task::spawn_blocking(move || token.get() + token.get());

@@ -10,3 +10,11 @@ async fn job<'a>(ctx: &FenceCtx<Sqlite>, out: &'a str) -> Result<&'a FenceCtx<Sq
 }
 
 fn main() {}
+
+// Correction:
+//- async fn job<'a>(ctx: &FenceCtx<Sqlite>, out: &'a str) -> Result<&'a FenceCtx<Sqlite>, Error> {
+//-     let _ = out;
+//-     Ok(ctx)
+//+ async fn job<'a>(ctx: &FenceCtx<Sqlite>, out: &'a str) -> Result<&'a str, Error> {
+//+     let _ = ctx;
+//+     Ok(out)

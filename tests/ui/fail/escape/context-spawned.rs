@@ -10,3 +10,8 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     tokio::spawn(async move { ctx.check().await });
+//-     Ok(())
+//+     ctx.check().await.map(drop)

@@ -13,3 +13,10 @@ async fn job<'a>(ctx: &FenceCtx<Sqlite>, kept: &mut Kept<'a>, name: &'a str) -> 
 }
 
 fn main() {}
+
+// Correction:
+//- struct Kept<'a>(Vec<&'a FenceCtx<Sqlite>>);
+//+ struct Kept<'a>(Vec<&'a str>);
+
+//- kept.0.push(ctx);
+//+ kept.0.push(name);

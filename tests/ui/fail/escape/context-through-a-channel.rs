@@ -13,3 +13,13 @@ async fn job(ctx: &FenceCtx<Sqlite>, to: To) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, FenceToken, fenced_job};
+
+//- type To = UnboundedSender<&'static FenceCtx<Sqlite>>;
+//+ type To = UnboundedSender<FenceToken>;
+
+//- let _ = to.send(ctx);
+//+ let _ = to.send(ctx.fence_token());

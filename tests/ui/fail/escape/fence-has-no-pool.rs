@@ -9,3 +9,7 @@ async fn handler(fence: &Fence<Sqlite>) -> sqlx::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- sqlx::query("DELETE FROM sessions").execute(&fence.pool()).await?;
+//+ sqlx::query("DELETE FROM sessions").execute(&fence.unfenced("http handler")).await?;

@@ -16,3 +16,12 @@ async fn job(ctx: &FenceCtx<Postgres>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let mut kept = None;
+//-     ctx.guarded(async |guard| {
+//-         kept = Some(guard);
+//+     ctx.guarded(async |guard| {
+//+         let _ = guard.sql();
+
+//- let _ = kept.map(|guard| guard.sql());

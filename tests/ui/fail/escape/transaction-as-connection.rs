@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> sqlx::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- let connection: &mut SqliteConnection = &mut tx;
+//+ let connection: &mut SqliteConnection = tx.connection();

@@ -11,3 +11,9 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let tx = ctx.transaction(async |tx| Ok::<_, Error>(tx)).await?;
+//-     let _ = tx.fence_token();
+//+     let token = ctx.transaction(async |tx| Ok::<_, Error>(tx.fence_token())).await?;
+//+     let _ = token;

@@ -15,3 +15,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<bool, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- kept = Some(tx);
+//+ kept = Some(tx.fence_token());

@@ -12,3 +12,7 @@ async fn finish(
 }
 
 fn main() {}
+
+// Correction:
+//- std::mem::swap(tx, other);
+//+ let _ = other;

@@ -13,3 +13,15 @@ async fn job<'a>(
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, FencedTx, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, FenceToken, fenced_job};
+
+//- -> Result<(FencedTx<'a, Sqlite>, &'a str), Error>
+//+ -> Result<(FenceToken, &'a str), Error>
+
+//-     Ok((tx, name))
+//+     let token = tx.fence_token();
+//+     tx.commit().await?;
+//+     Ok((token, name))

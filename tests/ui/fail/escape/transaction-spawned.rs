@@ -11,3 +11,8 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     tokio::spawn(tx.commit());
+//-     Ok(())
+//+     tx.commit().await

@@ -15,3 +15,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- std::mem::swap(tx, &mut other);
+//+ let _ = (tx, &mut other);

@@ -14,3 +14,9 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let second = tx.terminal(sqlx::query("DELETE FROM runs"));
+//-     first.await?;
+//+     first.await?;
+//+     let second = tx.terminal(sqlx::query("DELETE FROM runs"));

@@ -15,3 +15,11 @@ async fn job(ctx: &FenceCtx<Sqlite>, run: i64) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     ctx.transaction(|tx| {
+//-         Box::pin(async move {
+//-             tx.terminal(sqlx::query("DELETE FROM runs WHERE id = ?").bind(run)).await
+//-         })
+//+     ctx.transaction(async |tx| {
+//+         tx.terminal(sqlx::query("DELETE FROM runs WHERE id = ?").bind(run)).await

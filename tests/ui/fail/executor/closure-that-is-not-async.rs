@@ -13,3 +13,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, run: i64) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- ctx.transaction(|tx| async move {
+//+ ctx.transaction(async |tx| {

@@ -9,3 +9,8 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> sqlx::Result<i64> {
 }
 
 fn main() {}
+
+// Correction:
+//-     sqlx::query_scalar("SELECT count(*) FROM runs").fetch_one(&*ctx).await
+//+     let mut read = ctx.read().await?;
+//+     sqlx::query_scalar("SELECT count(*) FROM runs").fetch_one(read.executor()).await

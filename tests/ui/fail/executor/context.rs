@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, run: i64) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- sqlx::query("UPDATE runs SET status = 'done' WHERE id = ?").bind(run).execute(ctx).await?;
+//+ ctx.execute(sqlx::query("UPDATE runs SET status = 'done' WHERE id = ?").bind(run)).await?;

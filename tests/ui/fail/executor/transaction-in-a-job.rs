@@ -15,3 +15,10 @@ async fn job(ctx: &FenceCtx<Sqlite>, run: i64) -> sqlx::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- sqlx::query("DELETE FROM parts WHERE run_id = ?").bind(run).execute(tx).await
+//+ sqlx::query("DELETE FROM parts WHERE run_id = ?").bind(run).execute(tx.executor()).await
+
+//- sqlx::query("DELETE FROM runs WHERE id = ?").bind(run).execute(&mut tx).await?;
+//+ sqlx::query("DELETE FROM runs WHERE id = ?").bind(run).execute(tx.executor()).await?;

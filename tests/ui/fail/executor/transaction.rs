@@ -10,3 +10,7 @@ async fn finish(tx: &mut FencedTx<'_, Sqlite>, run: i64) -> sqlx::Result<Written
 }
 
 fn main() {}
+
+// Correction:
+//- sqlx::query("DELETE FROM parts WHERE run_id = ?").bind(run).execute(&mut *tx).await?;
+//+ sqlx::query("DELETE FROM parts WHERE run_id = ?").bind(run).execute(tx.executor()).await?;

@@ -15,3 +15,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Postgres, Sqlite};
+//+ use sqlx::Postgres;
+
+//- ctx: &FenceCtx<Sqlite>
+//+ ctx: &FenceCtx<Postgres>

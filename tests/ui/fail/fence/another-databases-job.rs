@@ -13,3 +13,10 @@ async fn caller(fence: &Fence<Postgres>) {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Postgres, Sqlite};
+//+ use sqlx::Sqlite;
+
+//- fence: &Fence<Postgres>
+//+ fence: &Fence<Sqlite>

@@ -9,3 +9,10 @@ async fn finish(tx: &mut FencedTx<'_, Sqlite>) -> Result<Written, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Postgres, Sqlite};
+//+ use sqlx::Sqlite;
+
+//- tx.terminal(sqlx::query::<Postgres>("UPDATE runs SET status = 'done'")).await
+//+ tx.terminal(sqlx::query::<Sqlite>("UPDATE runs SET status = 'done'")).await

@@ -24,3 +24,9 @@ async fn job(ctx: &FenceCtx<Sqlite, Billing>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = Billing)]
+//- async fn job(ctx: &FenceCtx<Sqlite, Billing>) -> Result<(), Error> {
+//+ #[fenced_job(lease = Reconciliation)]
+//+ async fn job(ctx: &FenceCtx<Sqlite, Reconciliation>) -> Result<(), Error> {

@@ -15,3 +15,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- finish(ctx).await?;
+//+ ctx.transaction(async |tx| finish(tx).await).await?;

@@ -15,3 +15,17 @@ async fn handler(fence: &Fence<Sqlite>) -> sqlx::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, Fence, FencedTx, Written, terminal_write};
+//+ use fence_runtime::{Error, FenceCtx, FencedTx, Written, fenced_job, terminal_write};
+
+//- async fn handler(fence: &Fence<Sqlite>) -> sqlx::Result<()> {
+//-     let pool = fence.unfenced("http handler");
+//-     finish(&mut *pool.acquire().await?).await?;
+//-     Ok(())
+//+ #[fenced_job(lease = "ui:raw-connection")]
+//+ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+//+     let mut tx = ctx.begin().await?;
+//+     finish(&mut tx).await?;
+//+     tx.commit().await

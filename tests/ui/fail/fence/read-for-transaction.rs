@@ -16,3 +16,11 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let mut read = ctx.read().await?;
+//-     finish(&mut read).await?;
+//-     read.close().await
+//+     let mut tx = ctx.begin().await?;
+//+     finish(&mut tx).await?;
+//+     tx.commit().await

@@ -25,3 +25,7 @@ async fn job(ctx: &FenceCtx<Sqlite, Reconciliation>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- ctx: &FenceCtx<Sqlite, Reconciliation>
+//+ ctx: &FenceCtx<Sqlite, Billing>

@@ -24,3 +24,7 @@ async fn job(ctx: &FenceCtx<Sqlite, Reconciliation>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- async fn finish(tx: &mut FencedTx<'_, Sqlite>)
+//+ async fn finish<L: Lease>(tx: &mut FencedTx<'_, Sqlite, L>)

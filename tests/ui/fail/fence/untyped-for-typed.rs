@@ -24,3 +24,9 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:billing")]
+//- async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+//+ #[fenced_job(lease = Reconciliation)]
+//+ async fn job(ctx: &FenceCtx<Sqlite, Reconciliation>) -> Result<(), Error> {

@@ -13,3 +13,9 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> sqlx::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//-     tx.commit().await?;
+//-     sqlx::query("DELETE FROM runs").execute(executor).await?;
+//+     sqlx::query("DELETE FROM runs").execute(executor).await?;
+//+     tx.commit().await?;

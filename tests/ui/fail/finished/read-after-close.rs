@@ -12,3 +12,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> sqlx::Result<i64> {
 }
 
 fn main() {}
+
+// Correction:
+//- read.close().await?;
+
+//-     Ok(count)
+//+     read.close().await?;
+//+     Ok(count)

@@ -11,3 +11,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<i64, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- Ok(tx.fence_token().get())
+//+ Ok(ctx.fence_token().get())

@@ -12,3 +12,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     tx.commit().await?;
+//-     tx.terminal(sqlx::query("UPDATE runs SET status = 'done'")).await?;
+//-     Ok(())
+//+     tx.terminal(sqlx::query("UPDATE runs SET status = 'done'")).await?;
+//+     tx.commit().await

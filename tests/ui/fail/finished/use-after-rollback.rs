@@ -11,3 +11,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let tx = ctx.begin().await?;
+//-     tx.rollback().await;
+//+     let mut tx = ctx.begin().await?;
+//+     tx.rollback().await;
+//+     tx = ctx.begin().await?;

@@ -20,3 +20,13 @@ async fn job(ctx: &FenceCtx<Sqlite>, run: i64) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- tx.terminal(sqlx::query("DELETE FROM parts WHERE run_id = ?").bind(run));
+//+ tx.terminal(sqlx::query("DELETE FROM parts WHERE run_id = ?").bind(run)).await?;
+
+//- ctx.execute(sqlx::query("UPDATE runs SET status = 'done' WHERE id = ?").bind(run));
+//+ ctx.execute(sqlx::query("UPDATE runs SET status = 'done' WHERE id = ?").bind(run)).await?;
+
+//- finish(tx, run);
+//+ finish(tx, run).await?;

@@ -12,3 +12,9 @@ async fn job(ctx: &FenceCtx<sqlx::Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     tx.terminal_returning(delete());
+//-     tx.terminal_returning(delete()).fetch_one();
+//+     tx.terminal_returning(delete()).fetch_all().await?;
+//+     tx.terminal_returning(delete()).fetch_one().await?;

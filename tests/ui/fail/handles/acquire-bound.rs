@@ -13,3 +13,7 @@ async fn job<'a>(
 }
 
 fn main() {}
+
+// Correction:
+//- arg: impl sqlx::Acquire<'a, Database = Sqlite> + Send,
+//+ arg: impl Iterator<Item = &'a str> + Send,

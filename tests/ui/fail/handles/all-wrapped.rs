@@ -17,3 +17,13 @@ async fn job<DB: Backend>(
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{SqliteConnection, mysql::MySqlConnectOptions, sqlite::SqliteConnectOptions};
+
+//-     cell: RefCell<[SqliteConnection; 2]>,
+//-     map: BTreeMap<u64, Mutex<SqliteConnectOptions>>,
+//-     list: Vec<MySqlConnectOptions>,
+//+     cell: RefCell<[i64; 2]>,
+//+     map: BTreeMap<u64, Mutex<i64>>,
+//+     list: Vec<i64>,

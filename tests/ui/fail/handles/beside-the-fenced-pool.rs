@@ -17,3 +17,7 @@ async fn import(ctx: &FenceCtx<sqlx::Postgres>, app: App) -> anyhow::Result<()> 
 }
 
 fn main() {}
+
+// Correction:
+//- sqlx::query("DELETE FROM issues").execute(&app.pool).await?;
+//+ sqlx::query("DELETE FROM issues").execute(&pool).await?;

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: &PgConnectOptions) -> Result<(), Err
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &PgConnectOptions
+//+ arg: &str

@@ -11,3 +11,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: MutexGuard<'_, SqliteConnection>) -> R
 }
 
 fn main() {}
+
+// Correction:
+//- arg: MutexGuard<'_, SqliteConnection>
+//+ arg: MutexGuard<'_, i64>

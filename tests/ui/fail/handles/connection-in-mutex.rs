@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: Arc<Mutex<PgConnection>>) -> Result<
 }
 
 fn main() {}
+
+// Correction:
+//- arg: Arc<Mutex<PgConnection>>
+//+ arg: Arc<Mutex<i64>>

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<MySql>, arg: PoolConnection<MySql>) -> Result<(), Er
 }
 
 fn main() {}
+
+// Correction:
+//- arg: PoolConnection<MySql>
+//+ arg: Vec<i64>

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: &mut MySqlConnection) -> Result<(), Er
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &mut MySqlConnection
+//+ arg: &mut i64

@@ -9,3 +9,7 @@ async fn job<DB: Backend>(ctx: &FenceCtx<DB>, arg: &mut DB::Connection) -> Resul
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &mut DB::Connection
+//+ arg: &mut i64

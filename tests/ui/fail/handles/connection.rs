@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: &mut PgConnection) -> Result<(), Err
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &mut PgConnection
+//+ arg: &mut i64

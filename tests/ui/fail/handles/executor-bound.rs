@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: impl SqliteExecutor<'_> + Send) -> Res
 }
 
 fn main() {}
+
+// Correction:
+//- arg: impl SqliteExecutor<'_> + Send
+//+ arg: impl Iterator<Item = i64> + Send

@@ -13,3 +13,13 @@ where
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Executor as Runs, Sqlite};
+//+ use sqlx::Sqlite;
+
+//- async fn job<'e, E>(ctx: &FenceCtx<Sqlite>, arg: E)
+//+ async fn job<E>(ctx: &FenceCtx<Sqlite>, arg: E)
+
+//- E: Runs<'e, Database = Sqlite>,
+//+ E: Iterator<Item = i64> + Send,

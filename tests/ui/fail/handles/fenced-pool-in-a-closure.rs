@@ -23,3 +23,20 @@ async fn import(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{FenceCtx, fenced_job};
+//+ #![deny(deprecated)]
+//+
+//+ use fence_runtime::{FenceCtx, fenced_job};
+
+//- ctx.transaction(async |_| {
+//+ ctx.transaction(async |tx| {
+
+//- pool.execute("DELETE FROM issues").await?;
+//+ tx.executor().execute("DELETE FROM issues").await?;
+
+//-     ctx.complete(async |_| {
+//-         query("INSERT INTO invoices DEFAULT VALUES").execute(&pool).await?;
+//+     ctx.complete(async |tx| {
+//+         query("INSERT INTO invoices DEFAULT VALUES").execute(tx.executor()).await?;

@@ -16,3 +16,8 @@ async fn job(_: &FenceCtx<Sqlite>, state: &State) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:handles")]
+//+ #[expect(deprecated)]
+//+ #[fenced_job(lease = "ui:handles")]

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: &mut PgListener) -> Result<(), Error
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &mut PgListener
+//+ arg: &mut i64

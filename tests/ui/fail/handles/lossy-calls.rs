@@ -19,3 +19,21 @@ async fn charge(ctx: &FenceCtx<Sqlite>, month: u8) -> Result<String, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, fenced_job};
+//- use sqlx::{Acquire, Sqlite, SqliteTransaction};
+//+ #![deny(deprecated)]
+//+
+//+ use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use sqlx::{Sqlite, SqliteTransaction};
+
+//- let key = ctx.idempotency_key("charge");
+//+ let key = ctx.work_idempotency_key("charge")?;
+
+//- ctx.complete(async |tx| add(&mut tx.connection().begin().await?, &key).await).await
+//+ ctx.complete(async |tx| tx.with_transaction(async |inner| add(inner, &key).await).await).await
+
+//- async fn charge(ctx: &FenceCtx<Sqlite>, month: u8) -> Result<String, Error> {
+//+ #[allow(deprecated)]
+//+ async fn charge(ctx: &FenceCtx<Sqlite>, month: u8) -> Result<String, Error> {

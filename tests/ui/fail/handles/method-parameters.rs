@@ -23,3 +23,12 @@ impl<DB: Backend + Sync> Billing<DB> {
 }
 
 fn main() {}
+
+// Correction:
+//- impl<DB> fence_runtime::RawHandle for Billing<DB> {}
+
+//- _: &sqlx::Pool<DB>
+//+ _: &Vec<DB>
+
+//- _: impl sqlx::Executor<'_>,
+//+ _: impl Iterator<Item = &str>,

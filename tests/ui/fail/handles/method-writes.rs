@@ -29,3 +29,22 @@ impl Billing {
 }
 
 fn main() {}
+
+// Correction:
+//- let tx = ctx.begin().await?;
+//+ let mut tx = ctx.begin().await?;
+
+//-         query("DELETE FROM runs").execute(&self.pool).await?;
+//-         pool.execute("UPDATE runs SET status = 'done'").await?;
+//-         self.pool.clone().execute(query("DELETE FROM runs")).await?;
+//-         let earlier = query("DELETE FROM runs");
+//+         query("DELETE FROM runs").execute(tx.executor()).await?;
+//+         tx.executor().execute("UPDATE runs SET status = 'done'").await?;
+//+         tx.connection().execute(query("DELETE FROM runs")).await?;
+//+         let earlier = query("SELECT id FROM runs");
+
+//- query_as::<_, (i64,)>("DELETE FROM runs RETURNING id").fetch_one(&self.pool).await?;
+//+ query_as::<_, (i64,)>("SELECT 1").fetch_one(&self.pool).await?;
+
+//- self.pool.execute("DELETE FROM runs").await?;
+//+ self.pool.execute("SELECT id FROM runs").await?;

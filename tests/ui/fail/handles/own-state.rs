@@ -18,3 +18,23 @@ async fn job(ctx: &FenceCtx<Sqlite>, state: Arc<AppState>) -> Result<(), Error> 
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, RawHandle, fenced_job};
+//- use sqlx::{Sqlite, SqlitePool};
+//+ use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use sqlx::Sqlite;
+
+//- struct AppState {
+//-     pool: SqlitePool,
+//+ struct Deps {
+//+     bank: String,
+
+//- impl RawHandle for AppState {}
+//-
+//- #[fenced_job(lease = "ui:own-state")]
+//- async fn job(ctx: &FenceCtx<Sqlite>, state: Arc<AppState>) -> Result<(), Error> {
+//-     let _ = &state.pool;
+//+ #[fenced_job(lease = "ui:own-state")]
+//+ async fn job(ctx: &FenceCtx<Sqlite>, state: Arc<Deps>) -> Result<(), Error> {
+//+     let _ = &state.bank;

@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: &Handle) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &Handle
+//+ arg: &Handles

@@ -10,3 +10,10 @@ async fn job<F: Fn() -> SqlitePool + Send>(ctx: &FenceCtx<Sqlite>, arg: F) -> Re
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Sqlite, SqlitePool};
+//+ use sqlx::Sqlite;
+
+//- async fn job<F: Fn() -> SqlitePool + Send>(ctx: &FenceCtx<Sqlite>, arg: F)
+//+ async fn job<F: Fn() -> i64 + Send>(ctx: &FenceCtx<Sqlite>, arg: F)

@@ -22,3 +22,19 @@ async fn job(ctx: &FenceCtx<Sqlite>, db: &Db) -> anyhow::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Sqlite, SqlitePool};
+//+ use sqlx::Sqlite;
+
+//- struct Db(SqlitePool);
+//+ struct Db(String);
+
+//- type Target = SqlitePool;
+//+ type Target = String;
+
+//- -> &SqlitePool
+//+ -> &String
+
+//- sqlx::query("DELETE FROM runs").execute(&**db).await?;
+//+ ctx.execute(sqlx::query("DELETE FROM runs")).await?;

@@ -13,3 +13,10 @@ where
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Sqlite, SqlitePool};
+//+ use sqlx::Sqlite;
+
+//- T: AsRef<SqlitePool>,
+//+ T: AsRef<str>,

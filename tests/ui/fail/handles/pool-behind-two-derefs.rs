@@ -24,3 +24,16 @@ async fn job(ctx: &FenceCtx<Postgres>, db: Shared) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{PgPool, Postgres};
+//+ use sqlx::Postgres;
+
+//- struct Db(PgPool);
+//+ struct Db(String);
+
+//- type Target = PgPool;
+//+ type Target = String;
+
+//- -> &PgPool
+//+ -> &String

@@ -13,3 +13,7 @@ async fn job(
 }
 
 fn main() {}
+
+// Correction:
+//- arg: <Vec<SqlitePool> as IntoIterator>::IntoIter,
+//+ arg: <Vec<i64> as IntoIterator>::IntoIter,

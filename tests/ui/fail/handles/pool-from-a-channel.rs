@@ -13,3 +13,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: Pools) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- arg: Pools
+//+ arg: Numbers

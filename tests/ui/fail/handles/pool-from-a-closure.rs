@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: impl Fn(i64) -> SqlitePool + Send) -> 
 }
 
 fn main() {}
+
+// Correction:
+//- -> SqlitePool + Send
+//+ -> i64 + Send

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: fn() -> SqlitePool) -> Result<(), Erro
 }
 
 fn main() {}
+
+// Correction:
+//- -> SqlitePool
+//+ -> i64

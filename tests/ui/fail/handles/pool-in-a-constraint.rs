@@ -13,3 +13,7 @@ async fn job(
 }
 
 fn main() {}
+
+// Correction:
+//- arg: impl Iterator<Item: AsRef<SqlitePool>> + Send,
+//+ arg: impl Iterator<Item: AsRef<str>> + Send,

@@ -17,3 +17,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, state: &State) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- query("DELETE FROM credits").execute(&state.0).await?;
+//+ query("DELETE FROM credits").execute(tx.executor()).await?;

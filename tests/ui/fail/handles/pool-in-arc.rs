@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: Arc<PgPool>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- arg: Arc<PgPool>
+//+ arg: Arc<Vec<i64>>

@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: &LazyLock<PgPool>) -> Result<(), Err
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &LazyLock<PgPool>
+//+ arg: &LazyLock<i64>

@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: &HashMap<i64, Arc<PgPool>>) -> Resul
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &HashMap<i64, Arc<PgPool>>
+//+ arg: &HashMap<i64, Arc<str>>

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: Option<&PgPool>) -> Result<(), Error
 }
 
 fn main() {}
+
+// Correction:
+//- arg: Option<&PgPool>
+//+ arg: Option<&i64>

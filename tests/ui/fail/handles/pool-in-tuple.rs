@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: (i64, PgPool)) -> Result<(), Error> 
 }
 
 fn main() {}
+
+// Correction:
+//- arg: (i64, PgPool)
+//+ arg: (i64, i64)

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: &[PgPool]) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &[PgPool]
+//+ arg: &[i64]

@@ -31,3 +31,16 @@ where
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Sqlite, SqlitePool};
+//+ use sqlx::Sqlite;
+
+//- SqlitePool: From<T>,
+//+ String: From<T>,
+
+//- for<'a> &'a T: Into<&'a SqlitePool>,
+//+ for<'a> &'a T: Into<&'a str>,
+
+//- (T,): Into<(SqlitePool,)>,
+//+ (T,): Into<(String,)>,

@@ -10,3 +10,7 @@ async fn job<DB: Backend>(ctx: &FenceCtx<DB>, arg: &Pool<DB>) -> Result<(), Erro
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &Pool<DB>
+//+ arg: &[i64]

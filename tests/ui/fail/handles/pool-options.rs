@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: PoolOptions<Postgres>) -> Result<(),
 }
 
 fn main() {}
+
+// Correction:
+//- arg: PoolOptions<Postgres>
+//+ arg: Vec<u32>

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, arg: Numbers) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- arg: Numbers
+//+ arg: Vec<i64>

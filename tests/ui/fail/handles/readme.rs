@@ -17,3 +17,14 @@ struct App {
 }
 
 fn main() {}
+
+// Correction:
+//- run: i64, app: App
+//+ run: i64
+
+//- finish.execute(&app.pool).await?;
+//+ ctx.complete(async |tx| tx.terminal(finish).await).await?; // fails if no row changes
+
+//- struct App {
+//-     pool: sqlx::PgPool,
+//- }

@@ -10,3 +10,7 @@ async fn finish(tx: &mut FencedTx<'_, Postgres>, arg: &mut PgConnection) -> Resu
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &mut PgConnection
+//+ arg: &mut i64

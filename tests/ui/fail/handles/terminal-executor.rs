@@ -13,3 +13,7 @@ async fn finish(
 }
 
 fn main() {}
+
+// Correction:
+//- arg: impl PgExecutor<'_>,
+//+ arg: impl Iterator<Item = i64>,

@@ -13,3 +13,7 @@ async fn finish(
 }
 
 fn main() {}
+
+// Correction:
+//- arg: Option<&mut PgListener>
+//+ arg: Option<&mut i64>

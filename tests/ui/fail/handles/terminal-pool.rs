@@ -10,3 +10,7 @@ async fn finish(tx: &mut FencedTx<'_, Postgres>, arg: &PgPool) -> Result<Written
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &PgPool
+//+ arg: &str

@@ -14,3 +14,7 @@ async fn finish(tx: &mut FencedTx<'_, Postgres>, state: &AppState) -> anyhow::Re
 }
 
 fn main() {}
+
+// Correction:
+//- sqlx::query("DELETE FROM lines").execute(&state.pool).await?;
+//+ sqlx::query("DELETE FROM lines").execute(tx.executor()).await?;

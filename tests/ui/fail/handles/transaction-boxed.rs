@@ -13,3 +13,7 @@ async fn job(
 }
 
 fn main() {}
+
+// Correction:
+//- arg: Box<Transaction<'static, Postgres>>
+//+ arg: Box<i64>

@@ -27,3 +27,12 @@ async fn another(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let mut tx = state.pool.begin().await?;
+//-     sqlx::query("UPDATE runs SET status = 'done'").execute(&mut *tx).await?;
+//+     let mut tx = ctx.begin().await?;
+//+     sqlx::query("UPDATE runs SET status = 'done'").execute(tx.executor()).await?;
+
+//- let tx = POOL.begin().await?;
+//+ let tx = ctx.begin().await?;

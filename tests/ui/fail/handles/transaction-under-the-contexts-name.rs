@@ -16,3 +16,10 @@ async fn job(db: &FenceCtx<Postgres>, state: &AppState) -> anyhow::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let AppState { db } = state;
+//-     let mut tx = db.begin().await?;
+//-     sqlx::query("UPDATE runs SET status = 'done'").execute(&mut *tx).await?;
+//+     let mut tx = db.begin().await?;
+//+     sqlx::query("UPDATE runs SET status = 'done'").execute(tx.executor()).await?;

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Postgres>, arg: &mut Transaction<'_, Postgres>) -> R
 }
 
 fn main() {}
+
+// Correction:
+//- arg: &mut Transaction<'_, Postgres>
+//+ arg: &mut i64

@@ -14,3 +14,7 @@ async fn job(ctx: &FenceCtx<Postgres>, state: &AppState) -> anyhow::Result<bool>
 }
 
 fn main() {}
+
+// Correction:
+//- "UPDATE runs SET status = 'done'"
+//+ "SELECT id FROM runs WHERE status = 'returning'"

@@ -18,3 +18,7 @@ async fn job(ctx: &FenceCtx<Postgres>) -> anyhow::Result<i64> {
 }
 
 fn main() {}
+
+// Correction:
+//- Ok(sqlx::query_scalar("UPDATE runs SET status = 'done' RETURNING id").fetch_one(pool()).await?)
+//+ Ok(sqlx::query_scalar("SELECT id FROM runs").fetch_one(pool()).await?)

@@ -17,3 +17,10 @@ async fn job(ctx: &FenceCtx<Postgres>, state: &AppState) -> anyhow::Result<()> {
 }
 
 fn main() {}
+
+// Correction:
+//- sqlx::query("UPDATE runs SET total = $1").bind(total).execute(&state.pool).await?;
+//+ ctx.execute(sqlx::query("UPDATE runs SET total = $1").bind(total)).await?;
+
+//- lines.build().execute(&state.pool).await?;
+//+ ctx.execute(lines.build()).await?;

@@ -18,3 +18,7 @@ async fn job(ctx: &FenceCtx<Sqlite, Reconciliation>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = Billing)]
+//+ #[fenced_job(lease = Reconciliation)]

@@ -14,3 +14,7 @@ impl Billing {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "billing:{self.zone}")]
+//+ #[fenced_job(lease = "billing:{self.region}")]

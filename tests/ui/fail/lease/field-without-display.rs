@@ -11,3 +11,13 @@ struct Billing {
 }
 
 fn main() {}
+
+// Correction:
+//- struct Region;
+//+ struct Region(&'static str);
+//+
+//+ impl std::fmt::Display for Region {
+//+     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+//+         self.0.fmt(f)
+//+     }
+//+ }

@@ -11,3 +11,9 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- const NAME: &str = "ui:constant";
+//-
+//- #[fenced_job(lease = NAME)]
+//+ #[fenced_job(lease = "ui:constant")]

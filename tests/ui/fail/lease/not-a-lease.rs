@@ -11,3 +11,12 @@ async fn job(ctx: &FenceCtx<Sqlite, Reconciliation>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, Lease, fenced_job};
+
+//- struct Reconciliation;
+//+ #[derive(Lease)]
+//+ #[lease(name = "ui:reconciliation")]
+//+ struct Reconciliation;

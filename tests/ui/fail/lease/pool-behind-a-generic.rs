@@ -11,3 +11,12 @@ struct Billing<P: Fn() -> SqlitePool + Send + Sync + 'static> {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::SqlitePool;
+
+//- struct Billing<P: Fn() -> SqlitePool + Send + Sync + 'static> {
+//+ struct Billing<P: Fn() -> String + Send + Sync + 'static> {
+
+//- pool: P,
+//+ region: P,

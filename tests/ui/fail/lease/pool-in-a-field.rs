@@ -11,3 +11,9 @@ struct Billing {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::SqlitePool;
+
+//- pool: Option<SqlitePool>,
+//+ region: Option<String>,

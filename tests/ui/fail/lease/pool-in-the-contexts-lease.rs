@@ -30,3 +30,16 @@ fn global() -> SqlitePool {
 }
 
 fn main() {}
+
+// Correction:
+//- use sqlx::{Sqlite, SqlitePool};
+//+ use sqlx::Sqlite;
+
+//- ctx: &FenceCtx<Sqlite, Tenant<SqlitePool>>
+//+ ctx: &FenceCtx<Sqlite, Tenant<String>>
+
+//- L: Lease + AsRef<SqlitePool>,
+//+ L: Lease + AsRef<String>,
+
+//- -> SqlitePool
+//+ -> String

@@ -13,3 +13,7 @@ async fn job(ctx: &FenceCtx<Sqlite, Reconciliation>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:reconciliation")]
+//+ #[fenced_job(lease = Reconciliation)]

@@ -12,3 +12,13 @@ async fn bill(ctx: &FenceCtx<Sqlite>, tenant: Tenant) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- pub struct Tenant(pub i64);
+//+ pub struct Tenant(pub i64);
+//+
+//+ impl std::fmt::Display for Tenant {
+//+     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+//+         self.0.fmt(f)
+//+     }
+//+ }

@@ -11,3 +11,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- " ui:white-space", ttl = 30, renew = "10", wait = "5 s", on_lost = "dorp", crate = fence
+//+ "ui:options", ttl = "30s", renew = "10s", wait = "5s", on_lost = "drop", crate = "fence_runtime"

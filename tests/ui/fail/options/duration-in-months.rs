@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", every = "1M")]
+//+ #[fenced_job(lease = "ui:options", every = "1 day", offset = "03:00", ttl = "PT30S")]

@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", ttl = "30")]
+//+ #[fenced_job(lease = "ui:options", ttl = "30s")]

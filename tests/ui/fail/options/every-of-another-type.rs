@@ -9,3 +9,7 @@ async fn job(_ctx: &FenceCtx<Sqlite>, seconds: u64) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", every = seconds)]
+//+ #[fenced_job(lease = "ui:options", every = std::time::Duration::from_secs(*seconds))]

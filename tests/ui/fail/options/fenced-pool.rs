@@ -8,3 +8,7 @@ async fn import(_: &FenceCtx<sqlx::Postgres>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", fenced_pool = "true")]
+//+ #[fenced_job(lease = "ui:options", fenced_pool = true)]

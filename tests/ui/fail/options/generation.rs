@@ -19,3 +19,15 @@ async fn fallible(_: &FenceCtx<Sqlite>, version: String) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", generation = version)]
+//+ #[fenced_job(lease = "ui:options", generation = i64::from(version))]
+
+//- #[fenced_job(lease = "ui:options", generation = "{version}")]
+//- async fn quoted(_: &FenceCtx<Sqlite>, _version: i64) -> Result<(), Error> {
+//+ #[fenced_job(lease = "ui:options", generation = version)]
+//+ async fn quoted(_: &FenceCtx<Sqlite>, version: i64) -> Result<(), Error> {
+
+//- #[fenced_job(lease = "ui:{version}", generation = version.parse()?)]
+//+ #[fenced_job(lease = "ui:{version}", generation = version.parse().unwrap_or(0))]

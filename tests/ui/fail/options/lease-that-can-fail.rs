@@ -22,3 +22,14 @@ async fn look_up(_: &str) -> i64 {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = Tenant(tenant.parse()?))]
+//- async fn job(ctx: &FenceCtx<Sqlite, Tenant>, tenant: &str) -> Result<(), Error> {
+//+ #[fenced_job(lease = Tenant(*tenant))]
+//+ async fn job(ctx: &FenceCtx<Sqlite, Tenant>, tenant: i64) -> Result<(), Error> {
+
+//- #[fenced_job(lease = Tenant(look_up(tenant).await))]
+//- async fn later(ctx: &FenceCtx<Sqlite, Tenant>, tenant: &str) -> Result<(), Error> {
+//+ #[fenced_job(lease = Tenant(*tenant))]
+//+ async fn later(ctx: &FenceCtx<Sqlite, Tenant>, tenant: i64) -> Result<(), Error> {

@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", every = "1d", offset = "27h")]
+//+ #[fenced_job(lease = "ui:options", every = "1d", offset = "3h")]

@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, month: String) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", once = "{mouth}")]
+//+ #[fenced_job(lease = "ui:options", once = "{month}")]

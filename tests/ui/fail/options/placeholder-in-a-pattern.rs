@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, (tenant, _run): (i64, i64)) -> Result<(), E
 }
 
 fn main() {}
+
+// Correction:
+//- (tenant, _run): (i64, i64)
+//+ tenant: i64, _run: i64

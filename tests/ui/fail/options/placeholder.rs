@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, tenant_id: i64) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "tenant:{tenant}")]
+//+ #[fenced_job(lease = "tenant:{tenant_id}")]

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, a: i64, b: i64) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "tenant:{a}{b}")]
+//+ #[fenced_job(lease = "tenant:{a}:{b}")]

@@ -24,3 +24,16 @@ async fn charge(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", every = "1d", renamed_from = bill)]
+//+ #[fenced_job(lease = "ui:options", every = "1d", renamed_from = "bill")]
+
+//- #[fenced_job(lease = "ui:options", renamed_from = ["bill", "", "bill"])]
+//+ #[fenced_job(lease = "ui:options", renamed_from = ["bill", "invoice"])]
+
+//- #[fenced_job(lease = "ui:options", renamed_from = [])]
+//+ #[fenced_job(lease = "ui:options", renamed_from = ["bill"])]
+
+//- #[fenced_job(lease = "ui:options", renamed_from = "charge")]
+//+ #[fenced_job(lease = "ui:options", name = "billing", renamed_from = "charge")]

@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", ttl = "30s", renew = "20s")]
+//+ #[fenced_job(lease = "ui:options", ttl = "30s", renew = "10s")]

@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", renew = "20s")]
+//+ #[fenced_job(lease = "ui:options", ttl = "1m", renew = "20s")]

@@ -74,3 +74,46 @@ async fn name_template(_ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", cron = "@daily")]
+//+ #[fenced_job(lease = "ui:options", every = "1d")]
+
+//- #[fenced_job(lease = "ui:options", cron = "@daily", every = "1d")]
+//+ #[fenced_job(lease = "ui:options", every = "1d")]
+
+//- #[fenced_job(lease = "ui:options", cron = "@daily", once = "a")]
+//+ #[fenced_job(lease = "ui:options", once = "a")]
+
+//- #[fenced_job(lease = "ui:options", cron = "@daily", offset = "3h")]
+//+ #[fenced_job(lease = "ui:options", every = "1d", offset = "3h")]
+
+//- #[fenced_job(lease = "ui:options", cron = "{schedule}")]
+//+ #[fenced_job(lease = "ui:options", every = "1d")]
+
+//- #[fenced_job(lease = "ui:options", cron = self.cron, tz = zone()?)]
+//+ #[fenced_job(lease = "ui:options", every = "1d")]
+
+//- #[fenced_job(lease = "ui:options", every = "1d", tz = "Europe/Berlin")]
+//+ #[fenced_job(lease = "ui:options", every = "1d")]
+
+//- #[fenced_job(lease = "ui:options", tz = "UTC", catch_up = 3)]
+//+ #[fenced_job(lease = "ui:options", every = "1d", catch_up = 3)]
+
+//- #[fenced_job(lease = "ui:options", every = "1d", catch_up = 101, max_attempts = 0)]
+//+ #[fenced_job(lease = "ui:options", every = "1d", catch_up = 100, max_attempts = 1)]
+
+//- #[fenced_job(lease = "ui:options", every = "1d", catch_up = 3d, backoff = 30, name = a)]
+//+ #[fenced_job(lease = "ui:options", every = "1d", catch_up = 3, backoff = "30s", name = "a")]
+
+//- #[fenced_job(lease = "ui:options", backoff = "1h..30s")]
+//+ #[fenced_job(lease = "ui:options", backoff = "30s..1h")]
+
+//- #[fenced_job(lease = "ui:options", backoff = "0s", name = "")]
+//+ #[fenced_job(lease = "ui:options", backoff = "1s", name = "a")]
+
+//- #[fenced_job(lease = "ui:options", backoff = "1s", max_attempts = 1)]
+//+ #[fenced_job(lease = "ui:options", backoff = "1s", max_attempts = 2)]
+
+//- #[fenced_job(lease = "ui:options", name = "bill:{tenant}")]
+//+ #[fenced_job(lease = "ui:options", name = "bill")]

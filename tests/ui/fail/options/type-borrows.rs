@@ -7,3 +7,7 @@ use fence_runtime::Lease;
 struct Billing<'a>(&'a str);
 
 fn main() {}
+
+// Correction:
+//- struct Billing<'a>(&'a str);
+//+ struct Billing(String);

@@ -10,3 +10,10 @@ enum Billing {
 }
 
 fn main() {}
+
+// Correction:
+//- enum Billing {
+//-     Daily,
+//-     Monthly,
+//- }
+//+ struct Billing;

@@ -9,3 +9,7 @@ struct Billing {
 }
 
 fn main() {}
+
+// Correction:
+//- #[lease(name = "billing:{tenant}")]
+//+ #[lease(name = "billing:{tenant_id}")]

@@ -7,3 +7,7 @@ use fence_runtime::Lease;
 struct Billing;
 
 fn main() {}
+
+// Correction:
+//- #[lease(nme = "ui:billing")]
+//+ #[lease(name = "ui:billing")]

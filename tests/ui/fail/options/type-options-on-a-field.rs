@@ -10,3 +10,10 @@ struct Billing {
 }
 
 fn main() {}
+
+// Correction:
+//- #[lease(name = "billing:{tenant_id}")]
+//- struct Billing {
+//-     #[lease(ttl = "30s")]
+//+ #[lease(name = "billing:{tenant_id}", ttl = "30s")]
+//+ struct Billing {

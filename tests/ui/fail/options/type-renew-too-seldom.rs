@@ -7,3 +7,7 @@ use fence_runtime::Lease;
 struct Billing;
 
 fn main() {}
+
+// Correction:
+//- #[lease(name = "ui:billing", ttl = "30s", renew = "20s")]
+//+ #[lease(name = "ui:billing", ttl = "30s", renew = "10s")]

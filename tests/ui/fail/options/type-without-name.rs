@@ -6,3 +6,8 @@ use fence_runtime::Lease;
 struct Billing;
 
 fn main() {}
+
+// Correction:
+//- struct Billing;
+//+ #[lease(name = "ui:billing")]
+//+ struct Billing;

@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:options", frequency = "1s")]
+//+ #[fenced_job(lease = "ui:options", wait = "1s")]

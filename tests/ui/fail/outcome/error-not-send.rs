@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn main() {}
+
+// Correction:
+//- -> Result<(), Box<dyn std::error::Error>>
+//+ -> Result<(), Box<dyn std::error::Error + Send + Sync>>

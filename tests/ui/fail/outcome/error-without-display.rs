@@ -14,3 +14,20 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Failed> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{FenceCtx, fenced_job};
+//+ use std::fmt;
+//+
+//+ use fence_runtime::{FenceCtx, fenced_job};
+
+//- #[fenced_job(lease = "ui:error-without-display")]
+//+ impl fmt::Display for Failed {
+//+     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+//+         match self {
+//+             Self::Gateway => f.write_str("the gateway did not answer"),
+//+         }
+//+     }
+//+ }
+//+
+//+ #[fenced_job(lease = "ui:error-without-display")]

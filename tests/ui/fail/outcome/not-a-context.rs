@@ -11,3 +11,13 @@ async fn job(deps: &Deps) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, fenced_job};
+
+//- deps: &Deps
+//+ ctx: &FenceCtx<sqlx::Sqlite>, deps: &Deps
+
+//- Ok(())
+//+ ctx.check().await.map(drop)

@@ -10,3 +10,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Option<u64> {
 }
 
 fn main() {}
+
+// Correction:
+//- -> Option<u64>
+//+ -> sqlx::Result<u64>
+
+//- Some(1)
+//+ Ok(1)

@@ -6,3 +6,7 @@ async fn delete(tx: &mut fence_runtime::FencedTx<'_, sqlx::Sqlite>) {
 }
 
 fn main() {}
+
+// Correction:
+//- let query = sqlx::query::<sqlx::Sqlite>("DELETE FROM runs RETURNING id").map(drop);
+//+ let query = sqlx::query::<sqlx::Sqlite>("DELETE FROM runs RETURNING id");

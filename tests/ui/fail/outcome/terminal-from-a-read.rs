@@ -10,3 +10,13 @@ async fn finish(tx: &mut ReadTx<'_, Sqlite>) -> Result<Written, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, ReadTx, Written, terminal_write};
+//+ use fence_runtime::{Error, FencedTx, Written, terminal_write};
+
+//- async fn finish(tx: &mut ReadTx<'_, Sqlite>) -> Result<Written, Error> {
+//-     let _ = tx;
+//-     unreachable!()
+//+ async fn finish(tx: &mut FencedTx<'_, Sqlite>) -> Result<Written, Error> {
+//+     tx.terminal(sqlx::query("DELETE FROM runs")).await

@@ -8,3 +8,17 @@ fn context() -> FenceCtx<Sqlite> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::FenceCtx;
+//+ use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
+
+//- fn context() -> FenceCtx<Sqlite> {
+//-     FenceCtx {}
+//+ #[fenced_job(lease = "ui:hand-made-context")]
+//+ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+//+     ctx.check().await.map(drop)
+//+ }
+//+
+//+ async fn context(fence: &Fence<Sqlite>) {
+//+     let _ = fence.run(job()).await;

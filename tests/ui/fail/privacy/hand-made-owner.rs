@@ -7,3 +7,12 @@ fn owner() -> OwnerToken {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::OwnerToken;
+//+ use fence_runtime::{FenceCtx, OwnerToken};
+
+//- fn owner() -> OwnerToken {
+//-     OwnerToken::fresh()
+//+ fn owner(ctx: &FenceCtx<sqlx::Sqlite>) -> OwnerToken {
+//+     ctx.owner_token()

@@ -10,3 +10,8 @@ async fn finish(tx: &mut FencedTx<'_, Sqlite>) -> Result<Written, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//-     let _ = tx;
+//-     Ok(Written { rows: 1 })
+//+     tx.terminal(sqlx::query("DELETE FROM runs")).await

@@ -7,3 +7,12 @@ fn token() -> FenceToken {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::FenceToken;
+//+ use fence_runtime::{FenceCtx, FenceToken};
+
+//- fn token() -> FenceToken {
+//-     FenceToken(1)
+//+ fn token(ctx: &FenceCtx<sqlx::Sqlite>) -> FenceToken {
+//+     ctx.fence_token()

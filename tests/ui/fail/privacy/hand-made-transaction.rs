@@ -8,3 +8,12 @@ fn transaction() -> FencedTx<'static, Sqlite> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::FencedTx;
+//+ use fence_runtime::{Error, FenceCtx, FencedTx};
+
+//- fn transaction() -> FencedTx<'static, Sqlite> {
+//-     FencedTx {}
+//+ async fn transaction(ctx: &FenceCtx<Sqlite>) -> Result<FencedTx<'_, Sqlite>, Error> {
+//+     ctx.begin().await

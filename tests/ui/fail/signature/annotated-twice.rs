@@ -10,3 +10,6 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<std::time::Duration, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[fenced_job(lease = "ui:again")]

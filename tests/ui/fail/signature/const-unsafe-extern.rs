@@ -10,3 +10,7 @@ const unsafe extern "C" fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- const unsafe extern "C" fn job(ctx: &FenceCtx<Sqlite>)
+//+ async fn job(ctx: &FenceCtx<Sqlite>)

@@ -9,3 +9,7 @@ async fn job(ctx: &&FenceCtx<Sqlite>) -> Result<std::time::Duration, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- ctx: &&FenceCtx<Sqlite>
+//+ ctx: &FenceCtx<Sqlite>

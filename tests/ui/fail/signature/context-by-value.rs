@@ -10,3 +10,7 @@ async fn job(ctx: FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- ctx: FenceCtx<Sqlite>
+//+ ctx: &FenceCtx<Sqlite>

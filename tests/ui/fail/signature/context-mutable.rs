@@ -10,3 +10,7 @@ async fn job(ctx: &mut FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- ctx: &mut FenceCtx<Sqlite>
+//+ ctx: &FenceCtx<Sqlite>

@@ -9,3 +9,7 @@ async fn job(ctx: &FenceCtx<impl Backend>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- async fn job(ctx: &FenceCtx<impl Backend>)
+//+ async fn job<DB: Backend>(ctx: &FenceCtx<DB>)

@@ -10,3 +10,7 @@ async fn job<'a>(ctx: &'a FenceCtx<Sqlite>, out: &mut Vec<&'a str>) -> Result<()
 }
 
 fn main() {}
+
+// Correction:
+//- ctx: &'a FenceCtx<Sqlite>
+//+ ctx: &FenceCtx<Sqlite>

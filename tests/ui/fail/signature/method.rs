@@ -23,3 +23,13 @@ impl Jobs {
 }
 
 fn main() {}
+
+// Correction:
+//- async fn job(&self)
+//+ async fn job(&self, _: &FenceCtx<Sqlite>)
+
+//- _: &mut FenceCtx<Sqlite>
+//+ _: &mut FencedTx<'_, Sqlite>
+
+//- -> Result<(i64, u64), Error>
+//+ -> Result<(i64, Written), Error>

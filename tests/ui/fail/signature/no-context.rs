@@ -8,3 +8,11 @@ async fn job() -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, fenced_job};
+
+//- async fn job() -> Result<(), Error> {
+//+ async fn job(ctx: &FenceCtx<sqlx::Sqlite>) -> Result<(), Error> {
+//+     let _ = ctx;

@@ -10,3 +10,7 @@ fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- fn job(ctx: &FenceCtx<Sqlite>)
+//+ async fn job(ctx: &FenceCtx<Sqlite>)

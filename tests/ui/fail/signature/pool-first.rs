@@ -10,3 +10,14 @@ async fn job(pool: &PgPool) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, fenced_job};
+//- use sqlx::PgPool;
+//+ use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use sqlx::Postgres;
+
+//- async fn job(pool: &PgPool) -> Result<(), Error> {
+//-     let _ = pool;
+//+ async fn job(ctx: &FenceCtx<Postgres>) -> Result<(), Error> {
+//+     let _ = ctx;

@@ -10,3 +10,10 @@ async fn finish(tx: &mut FencedTx<'_, Sqlite>, claimed: Written) -> Result<Writt
 }
 
 fn main() {}
+
+// Correction:
+//- async fn finish(tx: &mut FencedTx<'_, Sqlite>, claimed: Written) -> Result<Written, Error> {
+//-     let _ = tx;
+//-     Ok(claimed)
+//+ async fn finish(tx: &mut FencedTx<'_, Sqlite>, claimed: u64) -> Result<Written, Error> {
+//+     tx.terminal(sqlx::query("UPDATE runs SET claimed = ?").bind(claimed as i64)).await

@@ -10,3 +10,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, name: &str) -> Result<&str, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- async fn job(ctx: &FenceCtx<Sqlite>, name: &str) -> Result<&str, Error>
+//+ async fn job<'a>(ctx: &FenceCtx<Sqlite>, name: &'a str) -> Result<&'a str, Error>

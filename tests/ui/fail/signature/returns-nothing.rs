@@ -9,3 +9,13 @@ async fn job(ctx: &FenceCtx<Sqlite>) {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{FenceCtx, fenced_job};
+//+ use fence_runtime::{Error, FenceCtx, fenced_job};
+
+//- async fn job(ctx: &FenceCtx<Sqlite>) {
+//-     let _ = ctx;
+//+ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
+//+     let _ = ctx;
+//+     Ok(())

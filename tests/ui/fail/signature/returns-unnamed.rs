@@ -10,3 +10,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<impl Iterator<Item = u8>, Error> 
 }
 
 fn main() {}
+
+// Correction:
+//- -> Result<impl Iterator<Item = u8>, Error>
+//+ -> Result<Box<dyn Iterator<Item = u8> + Send>, Error>
+
+//- Ok([1].into_iter())
+//+ Ok(Box::new([1].into_iter()))

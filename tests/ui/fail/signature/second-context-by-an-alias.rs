@@ -12,3 +12,10 @@ async fn job(ctx: &FenceCtx<Postgres>, outer: Outer<'_>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- type Outer<'a> = &'a FenceCtx<Postgres>;
+//+ type Outer<'a> = &'a str;
+
+//- outer.execute(sqlx::query("UPDATE runs SET status = 'done'")).await?;
+//+ ctx.execute(sqlx::query("UPDATE runs SET status = $1").bind(outer)).await?;

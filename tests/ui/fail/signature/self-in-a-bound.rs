@@ -14,3 +14,7 @@ impl Runs {
 }
 
 fn main() {}
+
+// Correction:
+//- async fn job<T: Into<Self> + Send>(ctx: &FenceCtx<Sqlite>, runs: T)
+//+ async fn job<T: Into<Runs> + Send>(ctx: &FenceCtx<Sqlite>, runs: T)

@@ -9,3 +9,7 @@ async fn finish(mut tx: FencedTx<'_, Sqlite>) -> Result<Written, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- mut tx: FencedTx<'_, Sqlite>
+//+ tx: &mut FencedTx<'_, Sqlite>

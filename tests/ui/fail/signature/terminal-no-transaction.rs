@@ -8,3 +8,12 @@ async fn finish() -> Result<Written, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, Written, terminal_write};
+//+ use fence_runtime::{Error, FencedTx, Written, terminal_write};
+
+//- async fn finish() -> Result<Written, Error> {
+//-     unreachable!()
+//+ async fn finish(tx: &mut FencedTx<'_, sqlx::Sqlite>) -> Result<Written, Error> {
+//+     tx.terminal(sqlx::query("DELETE FROM runs")).await

@@ -9,3 +9,7 @@ async fn finish(tx: &mut FencedTx<'_, Sqlite>) -> Result<Written, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- #[terminal_write(lease = "ui:signature")]
+//+ #[terminal_write]

@@ -9,3 +9,7 @@ async fn finish(tx: &mut FencedTx<'_, Sqlite>) -> impl Into<Result<Written, Erro
 }
 
 fn main() {}
+
+// Correction:
+//- -> impl Into<Result<Written, Error>>
+//+ -> Result<Written, Error>

@@ -10,3 +10,10 @@ async fn finish(tx: &FencedTx<'_, Sqlite>) -> Result<Written, Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- async fn finish(tx: &FencedTx<'_, Sqlite>) -> Result<Written, Error> {
+//-     let _ = tx;
+//-     unreachable!()
+//+ async fn finish(tx: &mut FencedTx<'_, Sqlite>) -> Result<Written, Error> {
+//+     tx.terminal(sqlx::query("DELETE FROM runs")).await

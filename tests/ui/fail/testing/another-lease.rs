@@ -16,3 +16,7 @@ async fn test(fence: &Fence<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- testing::transaction(fence, testing::lease("ui:other"), async |tx| pay(tx).await).await
+//+ testing::transaction(fence, Payouts, async |tx| pay(tx).await).await

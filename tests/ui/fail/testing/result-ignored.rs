@@ -8,3 +8,7 @@ async fn test<J: FencedJob>(fence: &Fence<J::Db>, job: fn() -> J) {
 }
 
 fn main() {}
+
+// Correction:
+//- testing::explore(fence, async || Ok(()), job, async || Ok(())).await;
+//+ testing::explore(fence, async || Ok(()), job, async || Ok(())).await.unwrap();

@@ -13,3 +13,7 @@ async fn test(fence: &Fence<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- kept.push(tx.connection());
+//+ kept.push(tx.fence_token());

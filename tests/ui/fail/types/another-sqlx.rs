@@ -9,3 +9,14 @@ mod sqlx_08 {
 fn helper(_: &FenceCtx<sqlx_08::Postgres>) {}
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::FenceCtx;
+//+ use fence_runtime::{FenceCtx, sqlx};
+
+//- mod sqlx_08 {
+//-     pub struct Postgres;
+//- }
+//-
+//- fn helper(_: &FenceCtx<sqlx_08::Postgres>) {}
+//+ fn helper(_: &FenceCtx<sqlx::Postgres>) {}

@@ -12,3 +12,10 @@ async fn job(ctx: &FenceCtx<Sqlite>, shared: Rc<u8>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use std::rc::Rc;
+//+ use std::sync::Arc;
+
+//- shared: Rc<u8>
+//+ shared: Arc<u8>

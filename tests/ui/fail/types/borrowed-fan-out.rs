@@ -12,3 +12,7 @@ async fn job(ctx: &FenceCtx<Sqlite>, ids: Vec<i64>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- let each = stream::iter(&ids).map(|id| async move { ctx.progress(&id.to_string()).await });
+//+ let each = stream::iter(ids).map(|id| async move { ctx.progress(&id.to_string()).await });

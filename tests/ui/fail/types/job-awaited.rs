@@ -13,3 +13,12 @@ async fn caller() {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, fenced_job};
+//+ use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
+
+//- async fn caller() {
+//-     let _ = job().await;
+//+ async fn caller(fence: &Fence<Sqlite>) {
+//+     let _ = fence.run(job()).await;

@@ -17,3 +17,7 @@ async fn parent(ctx: &FenceCtx<Sqlite>, fence: &fence_runtime::Fence<Sqlite>) ->
 }
 
 fn main() {}
+
+// Correction:
+//- let _ = child(ctx, 1).await;
+//+ let _ = fence.run(child(1)).await;

@@ -17,3 +17,13 @@ async fn parent(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use fence_runtime::{Error, FenceCtx, FencedJob, fenced_job};
+//+ use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
+
+//- async fn parent(ctx: &FenceCtx<Sqlite>)
+//+ async fn parent(ctx: &FenceCtx<Sqlite>, fence: &Fence<Sqlite>)
+
+//- let _ = child(1).run(ctx).await;
+//+ let _ = fence.run(child(1)).await;

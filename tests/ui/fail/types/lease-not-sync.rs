@@ -7,3 +7,7 @@ use fence_runtime::Lease;
 struct Billing(std::rc::Rc<u8>);
 
 fn main() {}
+
+// Correction:
+//- struct Billing(std::rc::Rc<u8>);
+//+ struct Billing(std::sync::Arc<u8>);

@@ -19,3 +19,7 @@ async fn handler(fence: Fence<Sqlite>, billing: Arc<Billing>) {
 }
 
 fn main() {}
+
+// Correction:
+//- &self, _: &FenceCtx<Sqlite>
+//+ self: Arc<Self>, _: &FenceCtx<Sqlite>

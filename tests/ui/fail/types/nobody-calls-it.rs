@@ -18,3 +18,9 @@ mod writes {
 }
 
 fn main() {}
+
+// Correction:
+//- fn main() {}
+//+ const _: fn() = || drop((writes::job(), writes::finish));
+//+
+//+ fn main() {}

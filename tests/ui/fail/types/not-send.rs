@@ -14,3 +14,10 @@ async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
 }
 
 fn main() {}
+
+// Correction:
+//- use std::rc::Rc;
+//+ use std::sync::Arc;
+
+//- let shared = Rc::new(1);
+//+ let shared = Arc::new(1);

@@ -7,3 +7,7 @@ fn closings() -> Protect {
 }
 
 fn main() {}
+
+// Correction:
+//- Protect::table("closings")
+//+ Protect::table("closings").lease("ledger:closing")

@@ -15,3 +15,11 @@ async fn caller(fence: &Fence<Sqlite>) {
 }
 
 fn main() {}
+
+// Correction:
+//-     let again = job();
+//-     let _ = fence.run(again).await;
+//-     let _ = fence.run(again).await;
+//+     let again = job;
+//+     let _ = fence.run(again()).await;
+//+     let _ = fence.run(again()).await;

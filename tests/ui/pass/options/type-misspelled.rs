@@ -1,9 +1,0 @@
-//! `fail/options/type-misspelled.rs`, mended.
-
-use fence_runtime::Lease;
-
-#[derive(Lease)]
-#[lease(name = "ui:billing")]
-struct Billing;
-
-fn main() {}

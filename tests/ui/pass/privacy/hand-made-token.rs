@@ -1,9 +1,0 @@
-//! `fail/privacy/hand-made-token.rs`, mended.
-
-use fence_runtime::{FenceCtx, FenceToken};
-
-fn token(ctx: &FenceCtx<sqlx::Sqlite>) -> FenceToken {
-    ctx.fence_token()
-}
-
-fn main() {}
