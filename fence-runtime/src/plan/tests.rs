@@ -1,4 +1,7 @@
 //! Plans from snapshots that are written by hand. The job is due at each midnight.
+//!
+//! The submodules have a table for each decision, with expected values from the manual. A row is a
+//! case, the history of a [`job`], and what the planner does next, in the words of [`table`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,6 +21,20 @@ use crate::model::{
     status_names::UnfinishedCause::{self, Cancelled, GivenUp, Missed, WhileRetired},
     work::{Policy, Work},
 };
+
+mod attempts;
+mod catch_up;
+mod clock_jumps;
+mod due;
+mod edits;
+mod giving_up;
+mod job;
+mod names;
+mod phases;
+mod requests;
+mod retirement;
+mod stored;
+mod table;
 
 const HOUR: i64 = 3_600_000_000;
 const DAY: i64 = 24 * HOUR;
