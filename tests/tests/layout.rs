@@ -37,8 +37,7 @@ const SOURCES: [&str; 3] = ["fence-runtime/src", "fence-runtime/syntax/src", "fe
 const RUNTIME: &str = "text order error limits model plan telemetry backend migrate connection \
                        run_state keeper state prune driver sealed tx fenced_pool job run fence \
                        scheduler admin macro_support testing dashboard manual";
-/// It only forwards calls, from any folder of the runtime to any other.
-const BOUNDARY: &str = "compiled";
+
 const MACROS: &str = "diag names function check options model expand snapshots";
 
 /// The modules that code names behind `crate::`, also in a group: `use crate::{a::B, c}`.
@@ -101,7 +100,7 @@ fn check(source: &str, order: &str) {
     let order: Vec<_> = order.split_whitespace().collect();
     for path in entries(&root().join(source)) {
         let module = path.file_stem().unwrap().to_str().unwrap();
-        if module == "lib" || module == "bin" || module == BOUNDARY {
+        if module == "lib" || module == "bin" {
             continue;
         }
         let place = order.iter().position(|listed| *listed == module);
@@ -109,7 +108,7 @@ fn check(source: &str, order: &str) {
         for file in files(&path).iter().filter(|file| file.extension().is_some_and(|e| e == "rs")) {
             let mut found = BTreeSet::new();
             used(read(file).parse().unwrap(), &mut found);
-            found.remove(BOUNDARY);
+
             found.retain(|module| !order[..=place].contains(&module.as_str()));
             assert!(found.is_empty(), "{} uses {found:?}, which come after it", file.display());
         }

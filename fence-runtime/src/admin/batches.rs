@@ -10,12 +10,9 @@ use super::{
     split::Split,
 };
 use crate::{
-    backend::{
-        Backend,
-        admin::{
-            health::Clock,
-            unfinished::{Position, UnfinishedRow},
-        },
+    backend::admin::{
+        health::Clock,
+        unfinished::{Position, UnfinishedRow},
     },
     error::Error,
     plan::rows::WorkRow,
@@ -54,7 +51,7 @@ impl<'a> Batches<'a> {
         self.tries = 0;
     }
 
-    pub(super) async fn next<DB: Backend>(
+    pub(super) async fn next<DB>(
         &mut self,
         admin: &Admin<DB>,
         clock: &Clock,

@@ -1,6 +1,6 @@
 //! Builds an [`Admin`] without a fence.
 
-use std::{sync::Arc, time::Duration};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use sqlx::Pool;
@@ -59,8 +59,8 @@ impl<DB: Backend> AdminBuilder<DB> {
     /// # Errors
     /// As for [`Admin`].
     pub async fn build(self) -> Result<Admin<DB>, Error> {
-        self.fence.check()?;
-        let (connections, tables) = startup::locate(self.fence).boxed().await?;
+        let pool = self.fence.checked_pool()?;
+        let (connections, tables) = startup::locate(pool, &self.fence.config).boxed().await?;
         let admin = Admin {
             connections,
             tables: Arc::new(tables),
@@ -68,6 +68,7 @@ impl<DB: Backend> AdminBuilder<DB> {
             actor: Arc::default(),
             grace_period: DEFAULT_GRACE_PERIOD,
             hung_after: DEFAULT_HUNG_AFTER,
+            database: PhantomData,
         };
         Ok(admin.with_actor(&self.actor.unwrap_or_else(startup::default_holder)))
     }

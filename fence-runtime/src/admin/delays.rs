@@ -2,10 +2,7 @@
 
 use super::{Admin, Selector, actions::rejected};
 use crate::{
-    backend::{
-        Backend,
-        admin::{health::Clock, retire},
-    },
+    backend::admin::{health::Clock, retire},
     error::Error,
     model::{delay, lease::LeaseName},
     plan::{
@@ -14,7 +11,7 @@ use crate::{
     },
 };
 
-impl<DB: Backend> Admin<DB> {
+impl<DB> Admin<DB> {
     /// Fails with the start time if the selector of a retry has the lease and the key of such a
     /// period.
     pub(super) async fn refuse_early_retry(

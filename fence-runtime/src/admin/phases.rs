@@ -2,10 +2,7 @@
 
 use super::Admin;
 use crate::{
-    backend::{
-        Backend,
-        admin::phases::{self, Facts},
-    },
+    backend::admin::phases::{self, Facts},
     error::Error,
     plan::{
         phase::{Delay, Phase},
@@ -14,7 +11,7 @@ use crate::{
     },
 };
 
-impl<DB: Backend> Admin<DB> {
+impl<DB> Admin<DB> {
     /// Returns the phase of each work row, or a description of how SQL disagrees with it.
     #[doc(hidden)]
     pub async fn compare_phases(&self) -> Result<Vec<Result<String, String>>, Error> {

@@ -1,11 +1,7 @@
 //! Divides ranges of missed occurrences, so that an action can change a part of one.
 
 use super::Admin;
-use crate::{
-    backend::{Backend, admin::work},
-    error::Error,
-    plan::rows::WorkRow,
-};
+use crate::{backend::admin::work, error::Error, plan::rows::WorkRow};
 
 const NOT_DIVIDED: &str = "a range of missed work could not be divided; it is safe to repeat this";
 
@@ -15,7 +11,7 @@ pub(super) struct Split<'a> {
     pub(super) parts: Vec<WorkRow>,
 }
 
-impl<DB: Backend> Admin<DB> {
+impl<DB> Admin<DB> {
     /// Returns the parts that it has tried to store. The caller reads the rows again afterwards.
     ///
     /// A part cannot have a key that another job has used: it would get no row, or count as done.

@@ -1,12 +1,12 @@
 //! Checks that the schema is migrated and that a login may use it, and writes the GRANT if not.
 
 use super::{
-    Conn, Link, Protocol, Tables, fetch,
+    Conn, Link, Tables, fetch,
     format::Format,
     handover,
     objects::{self, TABLES},
     schema_errors::{MIGRATE, missing_table, wrong},
-    statement::Dialect,
+    statement::Syntax,
 };
 use crate::{error::Error, text::excerpt};
 
@@ -21,48 +21,44 @@ pub enum Role {
 }
 
 /// Changes nothing.
-pub(crate) async fn check<P: Protocol>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    role: Role,
-) -> Result<(), Error> {
-    if let Some(why) = P::unfinished_removal(conn, tables).await.map_err(not_checked)? {
+pub(crate) async fn check(conn: &mut Conn, tables: &Tables, role: Role) -> Result<(), Error> {
+    let dialect = tables.dialect;
+    if let Some(why) = dialect.unfinished_removal(conn, tables).await.map_err(not_checked)? {
         return Err(wrong(why));
     }
     let mut probes = Vec::new();
     for (name, privileges) in needed(tables, role) {
         // SQLite has no privileges.
-        let privileges = if P::DIALECT == Dialect::Sqlite { &["SELECT"] } else { privileges };
+        let privileges = if dialect.syntax() == Syntax::Sqlite { &["SELECT"] } else { privileges };
         probes.extend(privileges.iter().map(|privilege| probe(&name, privilege)));
     }
-    match fetch::<P>(conn, &probes.join("; ")).await {
+    match fetch(conn, &probes.join("; ")).await {
         Ok(_) => {}
-        Err(error) if P::is_missing_table(&error) || P::is_denied(&error) => {
-            return Err(explain::<P>(conn, tables, role, error).await.map_err(not_checked)?);
+        Err(error) if dialect.is_missing_table(&error) || dialect.is_denied(&error) => {
+            return Err(explain(conn, tables, role, error).await.map_err(not_checked)?);
         }
         Err(error) => return Err(not_checked(error)),
     }
-    P::hidden_rows(conn, tables).await.map_err(not_checked)?.map_or(Ok(()), |why| Err(wrong(why)))
+    dialect
+        .hidden_rows(conn, tables)
+        .await
+        .map_err(not_checked)?
+        .map_or(Ok(()), |why| Err(wrong(why)))
 }
 
 /// The start-up check of an [`Admin`](crate::Admin) without a fence.
-pub(crate) async fn check_reader<P: Protocol>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-) -> Result<(), Error> {
-    Format::read::<P>(conn, tables).await.map_err(not_checked)?.verify(tables)?;
-    check::<P>(conn, tables, Role::Reader).await?;
-    let link = &mut Link { conn, session: &mut Default::default(), tables };
-    handover::progress::<P>(link).await.map_err(not_checked)??.require_finished()
+pub(crate) async fn check_reader(conn: &mut Conn, tables: &Tables) -> Result<(), Error> {
+    Format::read(conn, tables).await.map_err(not_checked)?.verify(tables)?;
+    check(conn, tables, Role::Reader).await?;
+    let link = &mut Link { conn, session: &mut *tables.setup_session(), tables };
+    handover::progress(link).await.map_err(not_checked)??.require_finished()
 }
 
 /// An operator's action must not take effect if it cannot be recorded.
-pub(crate) async fn check_recording<P: Protocol>(
-    link: &mut Link<'_, P>,
-) -> sqlx::Result<Result<(), Error>> {
-    match fetch::<P>(link.conn, &probe(&link.tables.history(), "INSERT")).await {
-        Err(error) if P::is_denied(&error) => {
-            explain::<P>(link.conn, link.tables, Role::Operator, error).await.map(Err)
+pub(crate) async fn check_recording(link: &mut Link<'_>) -> sqlx::Result<Result<(), Error>> {
+    match fetch(link.conn, &probe(&link.tables.history(), "INSERT")).await {
+        Err(error) if link.dialect().is_denied(&error) => {
+            explain(link.conn, link.tables, Role::Operator, error).await.map(Err)
         }
         probed => probed.map(|_| Ok(())),
     }
@@ -93,24 +89,25 @@ fn probe(table: &str, privilege: &str) -> String {
 }
 
 /// The error for a probe that has failed with `cause`.
-async fn explain<P: Protocol>(
-    conn: &mut Conn<P>,
+async fn explain(
+    conn: &mut Conn,
     tables: &Tables,
     role: Role,
     cause: sqlx::Error,
 ) -> sqlx::Result<Error> {
-    let visible = P::relations(conn, tables).await?;
+    let dialect = tables.dialect;
+    let visible = dialect.relations(conn, tables).await?;
     let mut invisible = objects::in_use().filter(|name| !visible.iter().any(|it| it == name));
     let mut fix = "Run this";
     if let Some(name) = invisible.next() {
         // These servers hide a table from a login without a privilege on it.
-        if P::DIALECT != Dialect::MySql || P::is_missing_table(&cause) {
+        if dialect.syntax() != Syntax::MySql || dialect.is_missing_table(&cause) {
             return Ok(missing_table(&tables.name(name), MIGRATE));
         }
         fix = "The server does not show whether a table exists, so first run `fence migrate` of \
                this release. Then run this";
     }
-    let grant = grant::<P>(conn, tables, role).await?;
+    let grant = grant(conn, tables, role).await?;
     let cause = cause.as_database_error().map(|it| excerpt(it.message(), 300)).unwrap_or_default();
     Ok(wrong(format!(
         "this login lacks a privilege on fence's tables ({cause}). {fix} as their owner: {grant}"
@@ -119,15 +116,11 @@ async fn explain<P: Protocol>(
 
 /// The statements that give this login all that its role needs. They end a message, without
 /// backticks, so that the rest of the line can be pasted into a client.
-pub(crate) async fn grant<P: Protocol>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    role: Role,
-) -> sqlx::Result<String> {
-    let login = P::login(conn).await?;
+pub(crate) async fn grant(conn: &mut Conn, tables: &Tables, role: Role) -> sqlx::Result<String> {
+    let login = tables.dialect.login(conn).await?;
     let on_tables = needed(tables, role)
         .map(|(name, privileges)| format!("{} ON {name}", privileges.join(", ")));
-    let all = P::other_privileges(tables, role).into_iter().chain(on_tables);
+    let all = tables.dialect.other_privileges(tables, role).into_iter().chain(on_tables);
     Ok(Vec::from_iter(all.map(|it| format!("GRANT {it} TO {login};"))).join(" "))
 }
 

@@ -1,7 +1,7 @@
 //! Maps the row types of [`plan::rows`](crate::plan::rows) to their columns, which have the names
 //! of their fields.
 
-use super::{Driver, Note, Row, Sql, Values, response::invalid, values};
+use super::{Dialect, Note, Row, Values, response::invalid, values};
 use crate::{
     model::status_names::{RequestKind, UnfinishedCause},
     plan::rows::{JobState, NameRow, ScheduleRow, Span, SpanKind, WorkKind, WorkRow, WorkState},
@@ -15,9 +15,9 @@ pub(super) trait Columns: Sized {
     /// A parameter for each column.
     fn values(&self) -> Values;
     /// Reads the [`selected`](Self::selected) columns. `None` if an outer join has found no row.
-    fn find<P: Driver>(row: &Row<P>) -> sqlx::Result<Option<Self>>;
+    fn find(row: &Row) -> sqlx::Result<Option<Self>>;
 
-    fn decode<P: Driver>(row: &Row<P>) -> sqlx::Result<Self> {
+    fn decode(row: &Row) -> sqlx::Result<Self> {
         Self::find(row)?.ok_or_else(|| invalid("lease_name"))
     }
 
@@ -34,26 +34,28 @@ pub(super) trait Columns: Sized {
     }
 
     /// One statement that inserts those of the rows that meet a condition on their alias `v`.
-    fn insert<P: Sql>(table: &str, rows: &[Self], condition: &str) -> String {
-        let rows = constant_table::<P>(Self::NAMES, rows.iter().map(Self::values));
+    fn insert(dialect: Dialect, table: &str, rows: &[Self], condition: &str) -> String {
+        let rows = constant_table(dialect, Self::NAMES, rows.iter().map(Self::values));
         format!("INSERT INTO {table} ({}) SELECT * FROM {rows} WHERE {condition}", Self::listed(""))
     }
 }
 
 /// A table `v` with these rows, to follow `FROM`. SQLite allows 500.
-pub(super) fn constant_table<P: Sql>(
+pub(super) fn constant_table(
+    dialect: Dialect,
     columns: &[&str],
     rows: impl Iterator<Item = Values>,
 ) -> String {
-    if P::HAS_VALUES_TABLE {
+    if dialect.has_values_table() {
         let rows = Vec::from_iter(rows.map(|values| {
-            let literals = Vec::from_iter(columns.iter().map(|name| P::literal(&values[*name])));
+            let literals =
+                Vec::from_iter(columns.iter().map(|name| dialect.literal(&values[*name])));
             format!("({})", literals.join(", "))
         }));
         return format!("(VALUES {}) v ({})", rows.join(", "), columns.join(", "));
     }
     let selects = rows.enumerate().map(|(at, values)| {
-        let column = |name: &&str| match P::literal(&values[*name]) {
+        let column = |name: &&str| match dialect.literal(&values[*name]) {
             literal if at == 0 => format!("{literal} AS {name}"),
             literal => literal,
         };
@@ -63,11 +65,11 @@ pub(super) fn constant_table<P: Sql>(
 }
 
 trait Column: Sized {
-    fn read<P: Driver>(row: &Row<P>, name: &str) -> sqlx::Result<Option<Self>>;
+    fn read(row: &Row, name: &str) -> sqlx::Result<Option<Self>>;
 }
 
 impl<T: Column> Column for Option<T> {
-    fn read<P: Driver>(row: &Row<P>, name: &str) -> sqlx::Result<Option<Self>> {
+    fn read(row: &Row, name: &str) -> sqlx::Result<Option<Self>> {
         T::read(row, name).map(Some)
     }
 }
@@ -75,7 +77,7 @@ impl<T: Column> Column for Option<T> {
 macro_rules! readers {
     ($($type:ty => $read:ident($convert:expr),)+) => {$(
         impl Column for $type {
-            fn read<P: Driver>(row: &Row<P>, name: &str) -> sqlx::Result<Option<Self>> {
+            fn read(row: &Row, name: &str) -> sqlx::Result<Option<Self>> {
                 Ok(row.$read(name)?.map($convert))
             }
         }
@@ -95,7 +97,7 @@ readers! {
     RequestKind => opt_text(|it| it.parse().unwrap_or(Self::Trigger)),
 }
 
-fn joined<P: Driver, T: Column + Default>(row: &Row<P>, name: &str) -> sqlx::Result<T> {
+fn joined<T: Column + Default>(row: &Row, name: &str) -> sqlx::Result<T> {
     if row.has(name) { Ok(T::read(row, name)?.unwrap_or_default()) } else { Ok(T::default()) }
 }
 
@@ -112,7 +114,7 @@ macro_rules! columns {
                 values!($($name: self.$name,)+ $($($note: self.$note.as_deref().map(Note),)+)?)
             }
 
-            fn find<P: Driver>(row: &Row<P>) -> sqlx::Result<Option<Self>> {
+            fn find(row: &Row) -> sqlx::Result<Option<Self>> {
                 if row.opt_text(concat!($alias, "_lease_name"))?.is_none() {
                     return Ok(None);
                 }

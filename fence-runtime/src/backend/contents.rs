@@ -6,10 +6,9 @@ use std::{
 };
 
 use futures_util::TryStreamExt;
-use sqlx::{AssertSqlSafe, Executor};
 
 use super::{
-    Conn, Row, Sql, Tables, fetch, held_commit::Cutoff, protect::identifier, statement::Dialect,
+    Conn, Dialect, Row, Tables, fetch, held_commit::Cutoff, protect::identifier, statement::Syntax,
 };
 
 /// The limits of one table, which is read twice for each scenario.
@@ -27,7 +26,7 @@ pub(crate) struct TableName {
 
 impl TableName {
     /// Reads these two columns.
-    pub(super) fn of<P: Sql>(row: &Row<P>, schema: &str, name: &str) -> sqlx::Result<Self> {
+    pub(super) fn of(row: &Row, schema: &str, name: &str) -> sqlx::Result<Self> {
         Ok(Self { schema: row.text(schema)?, name: row.text(name)? })
     }
 
@@ -38,8 +37,12 @@ impl TableName {
             && !exempt.contains(&self.qualified())
     }
 
-    pub(super) fn quoted<P: Sql>(&self) -> String {
-        format!("{}.{}", identifier(P::QUOTE, &self.schema), identifier(P::QUOTE, &self.name))
+    pub(super) fn quoted(&self, dialect: Dialect) -> String {
+        format!(
+            "{}.{}",
+            identifier(dialect.quote(), &self.schema),
+            identifier(dialect.quote(), &self.name)
+        )
     }
 
     pub(crate) fn qualified(&self) -> String {
@@ -48,17 +51,17 @@ impl TableName {
 }
 
 /// Selects `schema_name`, `name` and `col` for each column to compare.
-fn list_columns(dialect: Dialect) -> &'static str {
-    match dialect {
+fn list_columns(syntax: Syntax) -> &'static str {
+    match syntax {
         // Each write makes a new version of its row, even if it changes no value. So the ID of the
         // writing transaction is enough. A partition is read through its parent.
-        Dialect::Postgres => {
+        Syntax::Postgres => {
             "SELECT nspname::text AS schema_name, relname::text AS name, 'xmin' AS col
              FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
              WHERE relkind IN ('r', 'p', 'm') AND relispopulated AND NOT relispartition
                 AND NOT starts_with(nspname::text, 'pg_') AND nspname <> 'information_schema'"
         }
-        Dialect::MySql => {
+        Syntax::MySql => {
             "SELECT TABLE_SCHEMA AS schema_name, TABLE_NAME AS name, COLUMN_NAME AS col
              FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME NOT IN (
                 SELECT TABLE_NAME FROM information_schema.TABLES
@@ -66,7 +69,7 @@ fn list_columns(dialect: Dialect) -> &'static str {
              ORDER BY ORDINAL_POSITION"
         }
         // A virtual table has no root page, and keeps its rows in ordinary tables.
-        Dialect::Sqlite => {
+        Syntax::Sqlite => {
             "SELECT 'main' AS schema_name, t.name AS name, c.name AS col
              FROM sqlite_master t, pragma_table_info(t.name) c
              WHERE t.type = 'table' AND t.rootpage > 0 AND t.name NOT GLOB 'sqlite_*'
@@ -77,13 +80,13 @@ fn list_columns(dialect: Dialect) -> &'static str {
 
 /// Leaves out fence's tables, the `exempt` ones, and rows that were written after the `cutoff`. The
 /// error is a message for the user.
-pub(crate) async fn read<P: Sql>(
-    conn: &mut Conn<P>,
+pub(crate) async fn read(
+    conn: &mut Conn,
     tables: &Tables,
     exempt: &[String],
     cutoff: Option<Cutoff>,
 ) -> Result<Contents, String> {
-    let listed = begin::<P>(conn).await;
+    let listed = begin(conn).await;
     let listed = listed.map_err(|error| format!("the tables could not be listed: {error}"))?;
     let mut contents = Contents::new();
     for (table, columns) in listed {
@@ -91,7 +94,7 @@ pub(crate) async fn read<P: Sql>(
         if !table.is_tested(tables, exempt) {
             continue;
         }
-        let why = match checksum::<P>(conn, &table, &columns, cutoff).await {
+        let why = match checksum(conn, &table, &columns, cutoff).await {
             Ok(Some(sum)) => {
                 contents.insert(table, sum);
                 continue;
@@ -103,19 +106,20 @@ pub(crate) async fn read<P: Sql>(
             "table {name:?} cannot be compared: {why}. To leave it out, add `.except({name:?})`"
         ));
     }
-    fetch::<P>(conn, "ROLLBACK").await.map_err(|error| error.to_string())?;
+    fetch(conn, "ROLLBACK").await.map_err(|error| error.to_string())?;
     Ok(contents)
 }
 
 /// Begins a transaction, and returns the tables with their columns.
-async fn begin<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<BTreeMap<TableName, Vec<String>>> {
-    fetch::<P>(conn, "BEGIN").await?;
-    if P::DIALECT == Dialect::Postgres {
+async fn begin(conn: &mut Conn) -> sqlx::Result<BTreeMap<TableName, Vec<String>>> {
+    let dialect = conn.dialect();
+    fetch(conn, "BEGIN").await?;
+    if dialect.syntax() == Syntax::Postgres {
         // A policy that would hide rows then causes an error.
-        fetch::<P>(conn, "SET LOCAL row_security = off").await?;
+        fetch(conn, "SET LOCAL row_security = off").await?;
     }
     let mut listed = BTreeMap::<TableName, Vec<String>>::new();
-    for row in fetch::<P>(conn, list_columns(P::DIALECT)).await? {
+    for row in fetch(conn, list_columns(dialect.syntax())).await? {
         let table = TableName::of(&row, "schema_name", "name")?;
         listed.entry(table).or_default().push(row.text("col")?);
     }
@@ -123,34 +127,35 @@ async fn begin<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<BTreeMap<TableName, V
 }
 
 /// It does not depend on the order of the rows. `None`: the table is above a limit.
-async fn checksum<P: Sql>(
-    conn: &mut Conn<P>,
+async fn checksum(
+    conn: &mut Conn,
     table: &TableName,
     columns: &[String],
     cutoff: Option<Cutoff>,
 ) -> sqlx::Result<Option<u64>> {
-    let quoted = |name: &str| identifier(P::QUOTE, name);
+    let dialect = conn.dialect();
+    let quoted = |name: &str| identifier(dialect.quote(), name);
     let aliases = Vec::from_iter((0..columns.len()).map(|number| format!("c{number}")));
     // Servers send every type as text in the response to an unprepared query.
-    let selected = columns.iter().zip(&aliases).map(|(column, alias)| match P::DIALECT {
-        Dialect::Sqlite => format!("quote({}) AS {alias}", quoted(column)),
+    let selected = columns.iter().zip(&aliases).map(|(column, alias)| match dialect.syntax() {
+        Syntax::Sqlite => format!("quote({}) AS {alias}", quoted(column)),
         _ => format!("{} AS {alias}", quoted(column)),
     });
     let sql = format!(
         "SELECT {} FROM {} {} LIMIT {}",
         Vec::from_iter(selected).join(", "),
-        table.quoted::<P>(),
+        table.quoted(dialect),
         cutoff.map(Cutoff::filter).unwrap_or_default(),
         MAX_ROWS + 1
     );
-    let mut rows = P::executor(conn).fetch(sqlx::raw_sql(AssertSqlSafe(sql)));
+    let mut rows = conn.rows(&sql);
     let mut sum = 0_u64;
     let mut count = 0;
     let mut bytes = 0;
     while let Some(row) = rows.try_next().await? {
         let mut hasher = DefaultHasher::new();
         for alias in &aliases {
-            let value = P::bytes(&row, alias)?;
+            let value = row.0.bytes(alias)?;
             bytes += value.map_or(0, <[u8]>::len);
             value.hash(&mut hasher);
         }

@@ -1,9 +1,11 @@
 //! Databases whose tables are spread over workers. Only PostgreSQL with Citus is one, so the
 //! defaults here describe a single server.
 
+use async_trait::async_trait;
+
 use std::{fmt, time::Duration};
 
-use super::{Conn, Identity, Link, Query, Sql, Tables};
+use super::{Conn, Identity, Link, Sql, Tables};
 use crate::error::Error;
 
 /// Where the service's rows are.
@@ -82,72 +84,71 @@ pub enum PendingCommits {
     Unreachable(String),
 }
 
+#[async_trait]
 pub trait Distribution: Sql {
     /// Fails on a worker.
-    fn topology(_conn: &mut Conn<Self>) -> impl Future<Output = Result<Topology, Error>> + Send {
-        async { Ok(Topology::OneServer) }
+    async fn topology(&self, _conn: &mut Conn) -> Result<Topology, Error> {
+        Ok(Topology::OneServer)
     }
 
     /// Creates what two-phase commit needs, unless it exists.
-    fn migrate_distribution(
-        _conn: &mut Conn<Self>,
-        _tables: &Tables,
-    ) -> impl Future<Output = Result<(), Error>> + Send {
-        async { Ok(()) }
+    async fn migrate_distribution(&self, _conn: &mut Conn, _tables: &Tables) -> Result<(), Error> {
+        Ok(())
     }
 
     /// Checks that fence's tables are plain tables, and that two-phase commit can be used.
-    fn verify_distribution(
-        _conn: &mut Conn<Self>,
-        _tables: &Tables,
-    ) -> impl Future<Output = Result<(), Error>> + Send {
-        async { Ok(()) }
+    async fn verify_distribution(&self, _conn: &mut Conn, _tables: &Tables) -> Result<(), Error> {
+        Ok(())
     }
 
     /// The address of the worker that has caused an error. The error's text may lack it.
-    fn failed_worker(_error: &sqlx::Error) -> Option<&str> {
+    fn failed_worker<'e>(&self, _error: &'e sqlx::Error) -> Option<&'e str> {
         None
     }
 
-    /// The open fenced transaction of this session.
-    fn commit_id(_session: &Self::Session) -> CommitId {
-        CommitId::Transaction(0)
-    }
-
     /// The records of one transaction of a run. Queries only the coordinator.
-    fn worker_commits(
-        _link: &mut Link<'_, Self>,
+    async fn worker_commits(
+        &self,
+        _link: &mut Link<'_>,
         _id: &Identity,
         _commit: &CommitId,
-    ) -> impl Query<Vec<WorkerCommit>> {
-        async { Ok(Vec::new()) }
+    ) -> sqlx::Result<Vec<WorkerCommit>> {
+        Ok(Vec::new())
     }
 
     /// The digest of all records for each worker that has some. Queries only the coordinator.
-    fn workers_with_commits(_link: &mut Link<'_, Self>) -> impl Query<Vec<(Worker, Digest)>> {
-        async { Ok(Vec::new()) }
+    async fn workers_with_commits(
+        &self,
+        _link: &mut Link<'_>,
+    ) -> sqlx::Result<Vec<(Worker, Digest)>> {
+        Ok(Vec::new())
     }
 
     /// The key with which [`probe`](Self::probe) can reach this worker, if there is one.
-    fn probe_key(_link: &mut Link<'_, Self>, _worker: &Worker) -> impl Query<Option<i64>> {
-        async { Ok(None) }
+    async fn probe_key(&self, _link: &mut Link<'_>, _worker: &Worker) -> sqlx::Result<Option<i64>> {
+        Ok(None)
     }
 
     /// The IDs of all prepared transactions. `None` if the key has not led to this worker.
-    fn probe(
-        _link: &mut Link<'_, Self>,
+    async fn probe(
+        &self,
+        _link: &mut Link<'_>,
         _worker: &Worker,
         _key: i64,
-    ) -> impl Query<Option<Vec<String>>> {
-        async { Ok(None) }
+    ) -> sqlx::Result<Option<Vec<String>>> {
+        Ok(None)
     }
 
-    fn diagnose_workers(_link: &mut Link<'_, Self>) -> impl Query<Findings> {
-        async { Ok(Findings::default()) }
+    async fn diagnose_workers(&self, _link: &mut Link<'_>) -> sqlx::Result<Findings> {
+        Ok(Findings::default())
     }
 
     /// Opens a new connection to the worker.
-    fn pending_commits(_link: &mut Link<'_, Self>, _worker: &Worker) -> impl Query<PendingCommits> {
-        async { Ok(PendingCommits::Listed(Vec::new())) }
+    async fn pending_commits(
+        &self,
+        _link: &mut Link<'_>,
+        _worker: &Worker,
+    ) -> sqlx::Result<PendingCommits> {
+        Ok(PendingCommits::Listed(Vec::new()))
     }
 }

@@ -1,34 +1,34 @@
-//! What fence needs from a database's sqlx driver.
+//! What fence needs from the types of a database's sqlx driver, where a user's pool, query or
+//! executor has them.
 
 use sqlx::{Database, Executor, encode::IsNull, error::BoxDynError};
 
-use super::{Backend, Client, statement::Dialect};
+use super::{Backend, Conn, Dialect, Row, SessionState, statement::Syntax};
 use crate::model::lease::FenceToken;
 
-/// A connection of a protocol's database.
-pub(crate) type Conn<P> = <<P as Driver>::Db as Database>::Connection;
+/// The driver's own type of connection.
+pub(crate) type TypedConn<P> = <<P as Driver>::Db as Database>::Connection;
 
-/// What is the same on every connection of a database.
+/// Converts between a driver's types and those that fence uses for every database.
 pub trait Driver: Sized + Send + Sync + 'static {
     /// The database, to sqlx.
     type Db: Database;
-    /// The database in messages.
-    const NAME: &'static str;
-    /// How its statements are read.
-    const DIALECT: Dialect;
-    /// The quotes around a schema's name.
-    const QUOTE: char;
-    /// One connection at a time writes. While a fenced transaction is open, no other connection can
-    /// take over or renew, so that its guard renews the lease itself.
-    const ONE_WRITER: bool;
+    /// What fence keeps beside each of its connections.
+    type Session: SessionState;
 
-    /// What is kept on this side of a connection, for as long as the connection lives.
-    type Session: Default + Send + 'static;
+    /// The database's SQL and errors.
+    const DIALECT: Dialect;
+    /// How its statements are read. A constant, so that a job's crate compiles only what applies.
+    const SYNTAX: Syntax;
 
     /// The connection as an executor, without a where clause at the caller.
-    fn executor(conn: &mut Conn<Self>) -> impl Executor<'_, Database = Self::Db>;
-    /// The connection, for code that also works with sqlx 0.8.
-    fn client(conn: &mut Conn<Self>) -> &mut dyn Client;
+    fn executor(conn: &mut TypedConn<Self>) -> impl Executor<'_, Database = Self::Db>;
+    /// The connection without its type.
+    fn conn(conn: &mut TypedConn<Self>) -> &mut Conn;
+    /// The same for a connection that is owned.
+    fn boxed(conn: TypedConn<Self>) -> Box<Conn>;
+    /// The row without its type.
+    fn row(row: <Self::Db as Database>::Row) -> Row;
     /// How many rows a statement changed.
     fn rows_affected(result: &<Self::Db as Database>::QueryResult) -> u64;
     /// The key that this statement generated. SQLite's rowid does not qualify: it may be left over
@@ -36,13 +36,6 @@ pub trait Driver: Sized + Send + Sync + 'static {
     fn last_insert_id(_result: &<Self::Db as Database>::QueryResult) -> Option<u64> {
         None
     }
-    /// Reads an integer column.
-    fn int(row: &<Self::Db as Database>::Row, column: &str) -> sqlx::Result<Option<i64>>;
-    /// Reads a text column.
-    fn bytes<'r>(
-        row: &'r <Self::Db as Database>::Row,
-        column: &str,
-    ) -> sqlx::Result<Option<&'r [u8]>>;
     /// The type of a 64-bit integer.
     fn number_type() -> <Self::Db as Database>::TypeInfo;
     /// Does a column or parameter of this type take a 64-bit integer?
@@ -58,8 +51,10 @@ pub trait Driver: Sized + Send + Sync + 'static {
 /// without bounds that each of its callers would have to repeat.
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 macro_rules! driver {
-    ($db:ty, $row:ty, $text:ty) => {
+    ($db:ty) => {
         type Db = $db;
+
+        const DIALECT: $crate::backend::Dialect = &Self;
 
         fn executor(
             conn: &mut <$db as sqlx::Database>::Connection,
@@ -67,22 +62,20 @@ macro_rules! driver {
             conn
         }
 
-        fn client(
-            conn: &mut <$db as sqlx::Database>::Connection,
-        ) -> &mut dyn $crate::backend::Client {
+        fn conn(conn: &mut <$db as sqlx::Database>::Connection) -> &mut $crate::backend::Conn {
             conn
+        }
+
+        fn boxed(conn: <$db as sqlx::Database>::Connection) -> Box<$crate::backend::Conn> {
+            Box::new(conn)
+        }
+
+        fn row(row: <$db as sqlx::Database>::Row) -> $crate::backend::Row {
+            $crate::backend::Row(Box::new(row))
         }
 
         fn rows_affected(result: &<$db as sqlx::Database>::QueryResult) -> u64 {
             result.rows_affected()
-        }
-
-        fn int(row: &$row, column: &str) -> sqlx::Result<Option<i64>> {
-            sqlx::Row::try_get_unchecked(row, column)
-        }
-
-        fn bytes<'r>(row: &'r $row, column: &str) -> sqlx::Result<Option<&'r [u8]>> {
-            Ok(sqlx::Row::try_get_unchecked::<Option<&$text>, _>(row, column)?.map(AsRef::as_ref))
         }
 
         fn number_type() -> <$db as sqlx::Database>::TypeInfo {
@@ -108,16 +101,16 @@ pub(super) use driver;
 // have to repeat.
 impl<DB: Backend> sqlx::Type<DB> for FenceToken {
     fn type_info() -> DB::TypeInfo {
-        DB::Protocol::number_type()
+        DB::Driver::number_type()
     }
 
     fn compatible(ty: &DB::TypeInfo) -> bool {
-        DB::Protocol::is_number(ty)
+        DB::Driver::is_number(ty)
     }
 }
 
 impl<'q, DB: Backend> sqlx::Encode<'q, DB> for FenceToken {
     fn encode_by_ref(&self, buffer: &mut DB::ArgumentBuffer) -> Result<IsNull, BoxDynError> {
-        DB::Protocol::encode_number(self.get(), buffer)
+        DB::Driver::encode_number(self.get(), buffer)
     }
 }

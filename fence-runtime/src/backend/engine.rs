@@ -1,6 +1,6 @@
 //! Recognizes engines that speak the protocol of PostgreSQL or MySQL, but lock rows differently.
 
-use super::{Conn, Probe, fetch};
+use super::{Conn, fetch};
 use crate::error::{Error, ErrorKind};
 
 /// Each of these names appears in its engine's version.
@@ -16,9 +16,9 @@ pub(crate) enum Engine {
 }
 
 impl Engine {
-    pub(crate) async fn read<P: Probe>(conn: &mut Conn<P>) -> sqlx::Result<Self> {
-        let Some(sql) = P::VERSION else { return Ok(Self::Supported) };
-        let rows = fetch::<P>(conn, sql).await?;
+    pub(crate) async fn read(conn: &mut Conn) -> sqlx::Result<Self> {
+        let Some(sql) = conn.dialect().select_version() else { return Ok(Self::Supported) };
+        let rows = fetch(conn, sql).await?;
         let version = rows.first().ok_or(sqlx::Error::RowNotFound)?.text("version")?;
         Ok(Self::of_version(&version))
     }

@@ -4,7 +4,7 @@
 //! whose first key is "fenc" in ASCII. The test kit has lock 1, and a guard takes lock 2 to show
 //! that it waits for lock 1. Both end with their transactions, so they work behind a pooler.
 
-use super::{Conn, Sql, Tables, fetch};
+use super::{Conn, Tables, fetch};
 
 /// The test kit appends this to a guard. The server runs the query of such a cursor at COMMIT, and
 /// keeps the cursor for the rest of the session.
@@ -34,35 +34,32 @@ impl Cutoff {
 }
 
 /// Begins a transaction, until whose end the guard cannot commit.
-pub(crate) async fn hold<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<()> {
+pub(crate) async fn hold(conn: &mut Conn) -> sqlx::Result<()> {
     let sql = "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock(1717923427, 1)";
-    fetch::<P>(conn, sql).await.map(drop)
+    fetch(conn, sql).await.map(drop)
 }
 
 /// Whether the guard's transaction has reached its COMMIT, and has not ended.
-pub(crate) async fn is_reached<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<bool> {
+pub(crate) async fn is_reached(conn: &mut Conn) -> sqlx::Result<bool> {
     let sql = "SELECT 1 FROM pg_locks l JOIN pg_database d ON d.oid = l.database
         WHERE d.datname = current_database() AND l.locktype = 'advisory'
             AND l.classid = 1717923427 AND l.objid = 2 AND l.objsubid = 2";
-    Ok(!fetch::<P>(conn, sql).await?.is_empty())
+    Ok(!fetch(conn, sql).await?.is_empty())
 }
 
 /// Ends the transaction of [`hold`].
-pub(crate) async fn release<P: Sql>(conn: &mut Conn<P>) -> sqlx::Result<()> {
-    fetch::<P>(conn, "ROLLBACK").await.map(drop)
+pub(crate) async fn release(conn: &mut Conn) -> sqlx::Result<()> {
+    fetch(conn, "ROLLBACK").await.map(drop)
 }
 
 /// Lets the waiting guard commit, and waits for its end. `None`: its COMMIT has failed.
-pub(crate) async fn finish<P: Sql>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-) -> sqlx::Result<Option<Cutoff>> {
-    let rows = fetch::<P>(conn, "SELECT txid_current() % 4294967296 AS xid").await?;
+pub(crate) async fn finish(conn: &mut Conn, tables: &Tables) -> sqlx::Result<Option<Cutoff>> {
+    let rows = fetch(conn, "SELECT txid_current() % 4294967296 AS xid").await?;
     let cutoff = Cutoff(rows.first().ok_or(sqlx::Error::RowNotFound)?.int("xid")?);
     let receipts = format!("SELECT 1 FROM {} {}", tables.receipts(), cutoff.filter());
-    let before = fetch::<P>(conn, &receipts).await?.len();
-    release::<P>(conn).await?;
-    fetch::<P>(conn, "SELECT pg_advisory_xact_lock(1717923427, 2)").await?;
-    let after = fetch::<P>(conn, &receipts).await?.len();
+    let before = fetch(conn, &receipts).await?.len();
+    release(conn).await?;
+    fetch(conn, "SELECT pg_advisory_xact_lock(1717923427, 2)").await?;
+    let after = fetch(conn, &receipts).await?.len();
     Ok((after > before).then_some(cutoff))
 }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Driver, Row, Values, values};
+use super::{Row, Values, values};
 use crate::{
     error::{Error, ErrorKind},
     model::{
@@ -127,7 +127,7 @@ pub(crate) struct LeaseRow {
 
 impl LeaseRow {
     /// From the [`COLUMNS`](super::leases::COLUMNS).
-    pub(super) fn decode<P: Driver>(row: &Row<P>) -> sqlx::Result<Self> {
+    pub(super) fn decode(row: &Row) -> sqlx::Result<Self> {
         Ok(Self {
             name: row.text("lease_name")?,
             owner: row.text("owner_token")?,
@@ -193,7 +193,7 @@ pub(crate) enum Renewal {
 
 impl Renewal {
     /// From `renewed_us` and the lease's columns, all of which can be NULL.
-    pub(super) fn decode<P: Driver>(row: &Row<P>) -> sqlx::Result<Self> {
+    pub(super) fn decode(row: &Row) -> sqlx::Result<Self> {
         Ok(match (row.opt_int("renewed_us")?, row.opt_int("fence_token")?) {
             (Some(_), _) => Self::Renewed(
                 Duration::from_micros(row.count("renewed_us")?),

@@ -8,7 +8,7 @@
 //! number.
 
 use super::{
-    Client, Identity, LeaseRow, Leases, Link, List, Options, Statement, Tables, Values, has_raised,
+    Client, Identity, LeaseRow, Leases, Link, List, Statement, Tables, Values, has_raised,
     leases::{READ_LEASE, lease_in},
     values,
 };
@@ -42,46 +42,45 @@ pub struct MarkerSql {
 /// What differs between the databases.
 pub trait Markers: Leases {
     /// `None` if the database has no sessions that another client can end.
-    const MARKER_SQL: Option<MarkerSql> = None;
+    fn marker_sql(&self) -> Option<MarkerSql> {
+        None
+    }
     /// The triggers by which the test kit finds a write whose session has no marker.
     #[cfg(feature = "testing")]
-    const RECORDER_SQL: Option<super::recorder::RecorderSql> = None;
+    fn recorder_sql(&self) -> Option<super::recorder::RecorderSql> {
+        None
+    }
 
     /// The parameters that name the lease's markers.
-    fn marker_values(_tables: &Tables, lease: &LeaseName) -> Values {
+    fn marker_values(&self, _tables: &Tables, lease: &LeaseName) -> Values {
         values!(lease: lease)
     }
 
     /// The server has refused to end a session, for lack of a privilege.
-    fn is_end_denied(_error: &sqlx::Error) -> bool {
+    fn is_end_denied(&self, _error: &sqlx::Error) -> bool {
         false
     }
 
     /// The session that was to be ended no longer exists.
-    fn is_unknown_session(_error: &sqlx::Error) -> bool {
+    fn is_unknown_session(&self, _error: &sqlx::Error) -> bool {
         false
-    }
-
-    /// The same options for the database `name`.
-    fn with_database(options: Options<Self::Db>, _name: &str) -> Options<Self::Db> {
-        options
     }
 }
 
 /// ATTACH as one statement, with its values written in.
-pub(crate) fn attach_sql<P: Markers>(sql: &MarkerSql, tables: &Tables, id: &Identity) -> String {
-    sql.attach.inline::<P>(tables, &id.values().and(&P::marker_values(tables, &id.name)))
+pub(crate) fn attach_sql(sql: &MarkerSql, tables: &Tables, id: &Identity) -> String {
+    sql.attach.inline(tables, &id.values().and(&tables.dialect.marker_values(tables, &id.name)))
 }
 
 /// Returns false if the run does not hold its lease. After that or an error, the session has no
 /// marker but can write, so it must be closed.
-pub(crate) async fn attach<P: Markers>(
+pub(crate) async fn attach(
     conn: &mut dyn Client,
     sql: &MarkerSql,
     tables: &Tables,
     id: &Identity,
 ) -> sqlx::Result<bool> {
-    let attach = attach_sql::<P>(sql, tables, id);
+    let attach = attach_sql(sql, tables, id);
     match conn.run(&format!("{}{attach}{}", sql.begin, sql.commit)).await {
         Err(error) if has_raised(&error, LOST_LEASE) => Ok(false),
         attached => attached.map(|_| true),
@@ -89,13 +88,13 @@ pub(crate) async fn attach<P: Markers>(
 }
 
 /// Whether this session holds one of the lease's markers.
-pub(crate) async fn has_marker<P: Markers>(
+pub(crate) async fn has_marker(
     conn: &mut dyn Client,
     sql: &MarkerSql,
     tables: &Tables,
     lease: &LeaseName,
 ) -> sqlx::Result<bool> {
-    let find = sql.find.inline::<P>(tables, &P::marker_values(tables, lease));
+    let find = sql.find.inline(tables, &tables.dialect.marker_values(tables, lease));
     let row = conn.run(&find).await?;
     let sessions = row.get(0)?.unwrap_or_default();
     let own_id = row.get(1)?;
@@ -133,12 +132,10 @@ pub(crate) struct Session {
 /// The lease's row is read after the markers. If it still has the expected owner, no successor had
 /// attached a session when the markers were read. No lock is held between two messages, so a caller
 /// that freezes delays no takeover.
-pub(crate) async fn drain_round<P: Markers>(
-    link: &mut Link<'_, P>,
-    round: &Round,
-) -> sqlx::Result<RoundResult> {
-    let Some(sql) = P::MARKER_SQL else { return Ok(RoundResult::Sessions(Vec::new())) };
-    let marker = P::marker_values(link.tables, &round.lease);
+pub(crate) async fn drain_round(link: &mut Link<'_>, round: &Round) -> sqlx::Result<RoundResult> {
+    let dialect = link.dialect();
+    let Some(sql) = dialect.marker_sql() else { return Ok(RoundResult::Sessions(Vec::new())) };
+    let marker = dialect.marker_values(link.tables, &round.lease);
     let values = values!(..marker, lease: round.lease, owner: round.owner);
     let response = link.read_primary(List::of(&[sql.find, READ_LEASE], &values)).await?;
     let row = lease_in(&response)?;
@@ -153,8 +150,8 @@ pub(crate) async fn drain_round<P: Markers>(
             let end = List::of(sql.end, &values!(..values, session: id));
             match link.write(end.durable(false)).await {
                 Ok(_) => {}
-                Err(error) if P::is_unknown_session(&error) => {}
-                Err(error) if P::is_end_denied(&error) => session.is_denied = true,
+                Err(error) if dialect.is_unknown_session(&error) => {}
+                Err(error) if dialect.is_end_denied(&error) => session.is_denied = true,
                 Err(error) => return Err(error),
             }
         }

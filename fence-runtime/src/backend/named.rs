@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use super::{Sql, Tables, Values, store, values::Value};
+use super::{Tables, Values, store, values::Value};
 use crate::model::pauses::RULE;
 
 /// SQL for one lease. Only on MySQL can it consist of several statements.
@@ -46,23 +46,27 @@ pub(super) struct Template {
 pub(super) type Templates = Arc<Mutex<HashMap<&'static str, Arc<Template>>>>;
 
 impl Statement {
-    pub(super) fn template<P: Sql>(self, tables: &Tables) -> Arc<Template> {
+    pub(super) fn template(self, tables: &Tables) -> Arc<Template> {
         let mut known = tables.templates.lock().unwrap_or_else(PoisonError::into_inner);
-        known.entry(self.name).or_insert_with(|| self.parse::<P>(tables).into()).clone()
+        known.entry(self.name).or_insert_with(|| self.parse(tables).into()).clone()
     }
 
     /// The statement with its values written in. The comment names it in the server's logs.
-    pub(super) fn inline<P: Sql>(self, tables: &Tables, values: &Values) -> String {
-        let template = self.template::<P>(tables);
-        format!("/* {} */ {}", template.name, template.fill(|name| P::literal(&values[name])))
+    pub(super) fn inline(self, tables: &Tables, values: &Values) -> String {
+        let template = self.template(tables);
+        format!(
+            "/* {} */ {}",
+            template.name,
+            template.fill(|name| tables.dialect.literal(&values[name]))
+        )
     }
 
-    fn parse<P: Sql>(self, tables: &Tables) -> Template {
+    fn parse(self, tables: &Tables) -> Template {
         let fill = |sql: String, (word, part): (&str, String)| sql.replace(word, &part);
         let sql = store::fragments().into_iter().fold(self.sql.to_owned(), fill);
         let sql = sql.split_whitespace().collect::<Vec<_>>().join(" ");
         let parts = sql.split('{').map(|part| match part.split_once('}') {
-            Some((word, rest)) => translate::<P>(word, tables) + rest,
+            Some((word, rest)) => translate(word, tables) + rest,
             None => part.to_owned(),
         });
         let sql: String = parts.collect();
@@ -83,14 +87,15 @@ impl Statement {
     }
 }
 
-fn translate<P: Sql>(word: &str, tables: &Tables) -> String {
-    match (word.split_once(' '), P::WORDS.iter().find(|(known, _)| *known == word)) {
-        (Some(("micros", column)), _) => P::micros(column),
-        (Some(("bytes", column)), _) => P::bytewise(column),
-        (Some(("rule_of", column)), _) => P::concat(&format!("'{RULE}'"), column),
+fn translate(word: &str, tables: &Tables) -> String {
+    let dialect = tables.dialect;
+    match (word.split_once(' '), dialect.words().iter().find(|(known, _)| *known == word)) {
+        (Some(("micros", column)), _) => dialect.micros(column),
+        (Some(("bytes", column)), _) => dialect.bytewise(column),
+        (Some(("rule_of", column)), _) => dialect.concat(&format!("'{RULE}'"), column),
         (_, Some((_, sql))) => (*sql).to_owned(),
         _ if word == "reads_period" => store::period_readers::reads_period(tables),
-        _ if word == "lease_key" => P::LEASE_KEY.to_owned(),
+        _ if word == "lease_key" => dialect.lease_key().to_owned(),
         _ if word.starts_with("fence_") => tables.name(word),
         _ => tables.name(&format!("fenced_job_{word}")),
     }
@@ -151,9 +156,9 @@ impl List {
     }
 
     /// One message with all values written in, for a connection that fence does not own.
-    pub(super) fn inline<P: Sql>(&self, tables: &Tables) -> String {
+    pub(super) fn inline(&self, tables: &Tables) -> String {
         let statements = self.items.iter().map(|item| match item {
-            Item::Named(statement, values) => statement.inline::<P>(tables, values),
+            Item::Named(statement, values) => statement.inline(tables, values),
             Item::Text(sql) => sql.clone(),
         });
         Vec::from_iter(statements).join("; ")

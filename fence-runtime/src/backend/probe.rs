@@ -1,10 +1,8 @@
 //! Queries by which `build` finds out where a connection leads.
 
-use std::{future::Future, time::Duration};
+use async_trait::async_trait;
 
-use sqlx::{AssertSqlSafe, Executor};
-
-use super::{Client, Conn, Driver, Isolation, Migrations, Options, SessionSettings, Tables, fetch};
+use super::{Client, Conn, Isolation, SessionSettings, Sql, Tables, fetch};
 use crate::error::Error;
 
 /// An empty table that is created before a new lease table. It tells that table from those of
@@ -32,108 +30,101 @@ pub enum StatementName {
 }
 
 /// Inspects connections.
-pub trait Probe: Driver {
+#[async_trait]
+pub trait Probe: Sql {
     /// Can a pooler between the fence and the server be detected?
-    const HAS_POOLERS: bool = false;
+    fn has_poolers(&self) -> bool {
+        false
+    }
     /// Selects the session's default isolation `level`, if the database has several.
-    const DEFAULT_ISOLATION: Option<&'static str> = None;
+    fn select_isolation(&self) -> Option<&'static str> {
+        None
+    }
     /// Selects the server's `version`, if other engines speak its protocol.
-    const VERSION: Option<&'static str> = None;
+    fn select_version(&self) -> Option<&'static str> {
+        None
+    }
     /// Selects the session's database, if `is_elsewhere` compares only servers.
-    const CURRENT_DATABASE: Option<&'static str> = None;
+    fn select_database(&self) -> Option<&'static str> {
+        None
+    }
 
     /// The tables, on a database without schemas.
-    fn only_place(
-        _conn: &mut Conn<Self>,
+    async fn only_place(
+        &self,
+        _conn: &mut Conn,
         _schema: Option<&str>,
         _prefix: &str,
-    ) -> impl Future<Output = Result<Option<Tables>, Error>> + Send {
-        async { Ok(None) }
+    ) -> Result<Option<Tables>, Error> {
+        Ok(None)
     }
 
     /// `schema` if it is given, else the session's search path, current schema first. If the
     /// connection `is_pooled`, the default path: the session may have another client's.
-    fn places(
-        _conn: &mut Conn<Self>,
+    async fn places(
+        &self,
+        _conn: &mut Conn,
         _is_pooled: bool,
         _schema: Option<&str>,
         _prefix: &str,
-    ) -> impl Future<Output = Result<Vec<Place>, sqlx::Error>> + Send {
-        async { Ok(Vec::new()) }
+    ) -> Result<Vec<Place>, sqlx::Error> {
+        Ok(Vec::new())
     }
 
     /// If the schema has the table [`HOME`], repeats that mark on the lease table, because a user
     /// may see only one of the two.
-    fn mark_leases(
-        _conn: &mut Conn<Self>,
-        _tables: &Tables,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
-        async { Ok(()) }
+    async fn mark_leases(&self, _conn: &mut Conn, _tables: &Tables) -> Result<(), sqlx::Error> {
+        Ok(())
     }
 
     /// Which settings the server supports for job connections.
-    fn session_settings(
-        _conn: &mut Conn<Self>,
-    ) -> impl Future<Output = Result<SessionSettings, sqlx::Error>> + Send {
-        async { Ok(SessionSettings::default()) }
+    async fn session_settings(&self, _conn: &mut Conn) -> Result<SessionSettings, sqlx::Error> {
+        Ok(SessionSettings::default())
     }
 
     /// Does the second connection reach another database than the first?
-    fn is_elsewhere(
-        conn: &mut Conn<Self>,
+    async fn is_elsewhere(
+        &self,
+        conn: &mut Conn,
         other: &mut dyn Client,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
+    ) -> Result<bool, sqlx::Error>;
 
     /// Do two connections show a pooler in transaction mode? Harms none of its other clients. With
     /// `may_pin`, a pooler that pins a session at its first SET counts as one in session mode.
-    fn shares_sessions(
+    async fn shares_sessions(
+        &self,
         _conn: &mut dyn Client,
         _other: &mut dyn Client,
         _may_pin: bool,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
-        async { Ok(false) }
-    }
-
-    /// Does a connection with these options prove, within `timeout`, that it keeps its server
-    /// session between transactions?
-    fn keeps_session(
-        _options: Options<Self::Db>,
-        _other: &mut Conn<Self>,
-        _timeout: Duration,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
-        async { Ok(true) }
+    ) -> Result<bool, sqlx::Error> {
+        Ok(false)
     }
 
     /// How the server names a statement that sqlx prepares. Runs in a transaction.
-    fn statement_name(
-        _conn: &mut Conn<Self>,
-    ) -> impl Future<Output = Result<StatementName, sqlx::Error>> + Send {
-        async { Ok(StatementName::Other) }
+    async fn statement_name(&self, _conn: &mut Conn) -> Result<StatementName, sqlx::Error> {
+        Ok(StatementName::Other)
     }
 
     /// The command with which the last statement of [`Purpose::Hooks`](super::Purpose::Hooks) has
     /// changed its session, if any. With `hooked`, it also finds a hook that has renamed that
     /// connection, and restores the name.
-    fn session_command(
-        _conn: &mut Conn<Self>,
-        _hooked: Option<&mut Conn<Self>>,
+    async fn session_command(
+        &self,
+        _conn: &mut Conn,
+        _hooked: Option<&mut Conn>,
         _id: u64,
-    ) -> impl Future<Output = Result<Option<String>, sqlx::Error>> + Send {
-        async { Ok(None) }
+    ) -> Result<Option<String>, sqlx::Error> {
+        Ok(None)
     }
 
     /// What clients have set in this server session, unless the pooler keeps it for each client.
-    fn changed_settings(
-        _conn: &mut Conn<Self>,
-    ) -> impl Future<Output = Result<Vec<String>, sqlx::Error>> + Send {
-        async { Ok(Vec::new()) }
+    async fn changed_settings(&self, _conn: &mut Conn) -> Result<Vec<String>, sqlx::Error> {
+        Ok(Vec::new())
     }
 
     /// Have the settings of a job connection reached the server?
-    fn has_settings(
-        _conn: &mut Conn<Self>,
-    ) -> impl Future<Output = Result<bool, sqlx::Error>> + Send {
-        async { Ok(true) }
+    async fn has_settings(&self, _conn: &mut Conn) -> Result<bool, sqlx::Error> {
+        Ok(true)
     }
 }
 
@@ -145,11 +136,11 @@ pub(crate) struct DefaultIsolation {
     pub(crate) locks_gaps: bool,
 }
 
-pub(crate) async fn default_isolation<P: Probe>(
-    conn: &mut Conn<P>,
-) -> sqlx::Result<DefaultIsolation> {
-    let Some(sql) = P::DEFAULT_ISOLATION else { return Ok(DefaultIsolation::default()) };
-    let rows = fetch::<P>(conn, sql).await?;
+pub(crate) async fn default_isolation(conn: &mut Conn) -> sqlx::Result<DefaultIsolation> {
+    let Some(sql) = conn.dialect().select_isolation() else {
+        return Ok(DefaultIsolation::default());
+    };
+    let rows = fetch(conn, sql).await?;
     let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
     let level = row.text("level")?.replace('-', " ");
     let mut stricter = [Isolation::RepeatableRead, Isolation::Serializable].into_iter();
@@ -159,38 +150,32 @@ pub(crate) async fn default_isolation<P: Probe>(
 
 /// Do two connections have the same server and the same current database?
 #[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
-pub(crate) async fn is_same_database<P: Probe>(
-    conn: &mut Conn<P>,
+pub(crate) async fn is_same_database(
+    conn: &mut Conn,
     other: &mut dyn Client,
 ) -> sqlx::Result<bool> {
-    if let Some(sql) = P::CURRENT_DATABASE {
-        let own = P::client(conn).run(sql).await?;
+    let dialect = conn.dialect();
+    if let Some(sql) = dialect.select_database() {
+        let own = conn.run(sql).await?;
         if own.get(0)? != other.run(sql).await?.get(0)? {
             return Ok(false);
         }
     }
-    Ok(!P::is_elsewhere(conn, other).await?)
+    Ok(!dialect.is_elsewhere(conn, other).await?)
 }
 
 /// Has any lease been acquired or paused in these tables?
-pub(crate) async fn is_used<P: Driver>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-) -> Result<bool, sqlx::Error> {
-    let sql = AssertSqlSafe(format!("SELECT 1 FROM {} LIMIT 1", tables.leases()));
-    Ok(!P::executor(conn).fetch_all(sqlx::raw_sql(sql)).await?.is_empty())
+pub(crate) async fn is_used(conn: &mut Conn, tables: &Tables) -> Result<bool, sqlx::Error> {
+    let sql = format!("SELECT 1 FROM {} LIMIT 1", tables.leases());
+    Ok(!fetch(conn, &sql).await?.is_empty())
 }
 
 /// Tries to create the table [`HOME`]. The caller looks for it afterwards, because a statement
 /// also fails when another replica runs it at the same moment.
-pub(crate) async fn mark_home<P: Migrations>(
-    conn: &mut Conn<P>,
-    tables: &Tables,
-    create_schema: bool,
-) {
+pub(crate) async fn mark_home(conn: &mut Conn, tables: &Tables, create_schema: bool) {
     if create_schema {
-        let _ = P::create_schema(conn, tables).await;
+        let _ = tables.dialect.create_schema(conn, tables).await;
     }
     let table = format!("CREATE TABLE IF NOT EXISTS {} (id int PRIMARY KEY)", tables.name(HOME));
-    let _ = fetch::<P>(conn, &table).await;
+    let _ = fetch(conn, &table).await;
 }

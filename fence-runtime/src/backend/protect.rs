@@ -2,7 +2,7 @@
 //!
 //! `build` compares names and definitions with those in the database, so both are a stored format.
 
-use std::future::Future;
+use async_trait::async_trait;
 
 use super::{Conn, Migrations, Tables, tables::digest};
 use crate::model::protect::{Part, Rule};
@@ -18,34 +18,35 @@ pub(super) const NOT_FOUND: &str = "it was not found. Create it before `build`, 
     access to it, and name another schema with `Protect::schema`";
 
 /// Reads and generates the triggers of protected tables.
+#[async_trait]
 pub trait Protection: Migrations {
     /// Every generated statement names its schema, so it also works without the pool's hook.
-    const QUALIFIES_NAMES: bool = false;
+    fn qualifies_names(&self) -> bool {
+        false
+    }
     /// Two tables of a schema can have triggers of the same name.
-    const NAMES_ARE_PER_TABLE: bool = false;
+    fn names_are_per_table(&self) -> bool {
+        false
+    }
 
     /// Begins the DDL on a user's table.
-    const BEGIN_DDL: &'static str = Self::BEGIN_STEP;
+    fn begin_ddl(&self) -> &'static str {
+        self.begin_step()
+    }
 
     /// Precedes that DDL. Renewals do not queue behind it, so it can wait longer than a migration,
     /// and gets its turn on a table that is never idle.
-    fn lock_for_ddl(_table: Option<&str>) -> Option<String> {
+    fn lock_for_ddl(&self, _table: Option<&str>) -> Option<String> {
         None
     }
     /// Looks up the rule's table. A missing table has an obstacle.
-    fn describe(
-        conn: &mut Conn<Self>,
-        rule: &Rule,
-    ) -> impl Future<Output = Result<Table, sqlx::Error>> + Send;
+    async fn describe(&self, conn: &mut Conn, rule: &Rule) -> Result<Table, sqlx::Error>;
     /// Checks what all triggers of a fence depend on.
-    fn support(
-        conn: &mut Conn<Self>,
-        tables: &Tables,
-    ) -> impl Future<Output = Result<Support, sqlx::Error>> + Send;
+    async fn support(&self, conn: &mut Conn, tables: &Tables) -> Result<Support, sqlx::Error>;
     /// The triggers that enforce a rule.
-    fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger>;
+    fn triggers(&self, tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger>;
     /// The fix for a failed CREATE TRIGGER, if the server's error does not make it clear.
-    fn ddl_advice(_error: &sqlx::Error) -> Option<&'static str> {
+    fn ddl_advice(&self, _error: &sqlx::Error) -> Option<&'static str> {
         None
     }
 }

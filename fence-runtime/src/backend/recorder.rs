@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Conn, Protocol, Row, Statement, Tables, Values, contents::TableName, fetch, statements,
-    tables::digest, values,
+    Conn, Row, Statement, Tables, Values, contents::TableName, fetch, statements, tables::digest,
+    values,
 };
 use crate::model::lease::LeaseName;
 
@@ -58,8 +58,8 @@ pub(crate) struct Writes {
 }
 
 /// Its errors are messages for the user.
-pub(crate) struct Recorder<'a, P: Protocol> {
-    conn: &'a mut Conn<P>,
+pub(crate) struct Recorder<'a> {
+    conn: &'a mut Conn,
     tables: &'a Tables,
     sql: RecorderSql,
     /// The triggers record while the connection holds the lock `$lock`.
@@ -70,10 +70,10 @@ pub(crate) struct Recorder<'a, P: Protocol> {
     count: usize,
 }
 
-impl<'a, P: Protocol> Recorder<'a, P> {
+impl<'a> Recorder<'a> {
     /// Excludes other tests of this fence's tables, until the connection is closed.
-    pub(crate) async fn new(conn: &'a mut Conn<P>, tables: &'a Tables) -> Result<Self, String> {
-        let sql = P::RECORDER_SQL.ok_or("this database cannot record writes")?;
+    pub(crate) async fn new(conn: &'a mut Conn, tables: &'a Tables) -> Result<Self, String> {
+        let sql = tables.dialect.recorder_sql().ok_or("this database cannot record writes")?;
         let switch = values!(lock: format!("fence:test:{:x}", fastrand::u128(..)));
         let mut recorder = Self { conn, tables, sql, switch, lease: None, count: 0 };
         recorder.run(recorder.sql.set_up, "the test's session could not be set up").await?;
@@ -92,11 +92,12 @@ impl<'a, P: Protocol> Recorder<'a, P> {
         lease: &LeaseName,
         exempt: &[String],
     ) -> Result<bool, String> {
-        let values = values!(..self.switch, ..P::marker_values(self.tables, lease), lease: lease);
+        let marker = self.tables.dialect.marker_values(self.tables, lease);
+        let values = values!(..self.switch, ..marker, lease: lease);
         if self.lease.as_ref() != Some(lease) {
             self.remove().await?;
             for statement in self.sql.create {
-                let create = statement.inline::<P>(self.tables, &values);
+                let create = statement.inline(self.tables, &values);
                 self.run(&create, NO_RECORDS).await?;
             }
             self.lease = Some(lease.clone());
@@ -121,9 +122,8 @@ impl<'a, P: Protocol> Recorder<'a, P> {
     /// Stops recording, and returns all writes that were recorded for the current lease.
     pub(crate) async fn stop(&mut self) -> Result<Vec<Writes>, String> {
         let failed = "the recorded writes could not be read";
-        self.run(&self.sql.unlock.inline::<P>(self.tables, &self.switch), failed).await?;
-        let rows =
-            self.run(&READ_TEST_WRITES.inline::<P>(self.tables, &self.switch), failed).await?;
+        self.run(&self.sql.unlock.inline(self.tables, &self.switch), failed).await?;
+        let rows = self.run(&READ_TEST_WRITES.inline(self.tables, &self.switch), failed).await?;
         let writes = rows.iter().map(|row| {
             Ok(Writes {
                 table: TableName::of(row, "schema_name", "name")?,
@@ -146,7 +146,7 @@ impl<'a, P: Protocol> Recorder<'a, P> {
         }
         removed?;
         for statement in self.sql.drop.iter().chain([&DROP_TEST_WRITES]) {
-            let drop = statement.inline::<P>(self.tables, &self.switch);
+            let drop = statement.inline(self.tables, &self.switch);
             self.run(&drop, NO_RECORDS).await?;
         }
         Ok(())
@@ -160,12 +160,12 @@ impl<'a, P: Protocol> Recorder<'a, P> {
     async fn lock(&mut self, lock: &Values) -> Result<(), String> {
         let busy = "another test uses this fence's tables. Give each test its own database";
         let is_locked = async {
-            let rows = fetch::<P>(self.conn, &self.sql.lock.inline::<P>(self.tables, lock)).await?;
+            let rows = fetch(self.conn, &self.sql.lock.inline(self.tables, lock)).await?;
             rows.first().ok_or(sqlx::Error::RowNotFound)?.int("is_locked")
         };
         match is_locked.await {
             Ok(1) => Ok(()),
-            Err(error) if !P::is_lock_timeout(&error) => {
+            Err(error) if !self.tables.dialect.is_lock_timeout(&error) => {
                 Err(format!("the test's lock could not be taken: {error}"))
             }
             _ => Err(busy.into()),
@@ -207,11 +207,11 @@ impl<'a, P: Protocol> Recorder<'a, P> {
         Ok(triggers)
     }
 
-    async fn run(&mut self, sql: &str, failed: &str) -> Result<Vec<Row<P>>, String> {
-        fetch::<P>(self.conn, sql).await.map_err(|error| {
-            let advice = if P::is_lock_timeout(&error) {
+    async fn run(&mut self, sql: &str, failed: &str) -> Result<Vec<Row>, String> {
+        fetch(self.conn, sql).await.map_err(|error| {
+            let advice = if self.tables.dialect.is_lock_timeout(&error) {
                 Some("Another session is using the table: end its transaction")
-            } else if P::is_denied(&error) {
+            } else if self.tables.dialect.is_denied(&error) {
                 Some(self.sql.privileges)
             } else {
                 (self.sql.advice)(&error)

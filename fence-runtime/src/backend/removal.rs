@@ -3,8 +3,10 @@
 // Without the command, only `migrate::uninstall_steps` uses this.
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
+use async_trait::async_trait;
+
 use super::{
-    Conn, Protocol, Query, Sql, Tables, Values, fetch,
+    Conn, Sql, Tables, Values, fetch,
     objects::{self, LEASES, MIGRATIONS},
     protect::joined,
     statements,
@@ -35,29 +37,39 @@ statements! {
 }
 
 /// A database's SQL for the removal. If the tables name no schema, it uses the current one.
+#[async_trait]
 pub trait Removal: Sql {
     /// The statements that the command puts before and after the [steps](Self::removal).
-    const AROUND_REMOVAL: (&'static str, Option<&'static str>);
+    fn around_removal(&self) -> (&'static str, Option<&'static str>);
 
     /// Selects `name`, with the table prefix, of each of fence's routines.
-    fn find_routines(_tables: &Tables) -> Option<String> {
+    fn find_routines(&self, _tables: &Tables) -> Option<String> {
         None
     }
     /// Selects `schema_name`, `table_name` and `name` of each trigger of this fence.
-    fn find_triggers(tables: &Tables) -> String;
+    fn find_triggers(&self, tables: &Tables) -> String;
     /// Selects the kind and the name, as `name`, of each other object that uses one of fence's.
-    fn find_dependents(tables: &Tables) -> String;
+    fn find_dependents(&self, tables: &Tables) -> String;
     /// The name and the SQL of each step. They fail before they drop anything if a lease is held or
     /// an object depends on fence, and no run can start after that check. Without `triggers`, they
     /// either find the triggers themselves, or fail in the same way if there are any.
-    fn removal(tables: &Tables, triggers: Option<&[Trigger]>) -> Vec<(&'static str, String)>;
+    fn removal(&self, tables: &Tables, triggers: Option<&[Trigger]>)
+    -> Vec<(&'static str, String)>;
     /// The message for a removal that has stopped half-way, if it has left a sign.
-    fn unfinished_removal(_conn: &mut Conn<Self>, _tables: &Tables) -> impl Query<Option<String>> {
-        async { Ok(None) }
+    async fn unfinished_removal(
+        &self,
+        _conn: &mut Conn,
+        _tables: &Tables,
+    ) -> sqlx::Result<Option<String>> {
+        Ok(None)
     }
     /// The GRANT without which this login might not see or drop everything.
-    fn missing_grant(_conn: &mut Conn<Self>, _tables: &Tables) -> impl Query<Option<String>> {
-        async { Ok(None) }
+    async fn missing_grant(
+        &self,
+        _conn: &mut Conn,
+        _tables: &Tables,
+    ) -> sqlx::Result<Option<String>> {
+        Ok(None)
     }
 }
 
@@ -84,11 +96,9 @@ pub(crate) struct Installation {
 
 impl Installation {
     /// Any of the fence's objects may be missing.
-    pub(crate) async fn read<P: Protocol>(
-        conn: &mut Conn<P>,
-        tables: &Tables,
-    ) -> sqlx::Result<Self> {
-        let mut relations = P::relations(conn, tables).await?;
+    pub(crate) async fn read(conn: &mut Conn, tables: &Tables) -> sqlx::Result<Self> {
+        let dialect = tables.dialect;
+        let mut relations = dialect.relations(conn, tables).await?;
         relations.retain(|name| objects::relations().any(|own| own == name));
         let exists = |table: &str| relations.iter().any(|name| name == table);
         let mut found = Self {
@@ -96,13 +106,13 @@ impl Installation {
             triggers: Vec::new(),
             contents: Vec::new(),
             held_leases: Vec::new(),
-            dependents: names::<P>(conn, &P::find_dependents(tables)).await?,
+            dependents: names(conn, &dialect.find_dependents(tables)).await?,
             is_newer: false,
         };
-        if let Some(sql) = P::find_routines(tables) {
-            found.objects += names::<P>(conn, &sql).await?.len();
+        if let Some(sql) = dialect.find_routines(tables) {
+            found.objects += names(conn, &sql).await?.len();
         }
-        for row in fetch::<P>(conn, &P::find_triggers(tables)).await? {
+        for row in fetch(conn, &dialect.find_triggers(tables)).await? {
             found.triggers.push(Trigger {
                 schema: row.text("schema_name")?,
                 table: row.text("table_name")?,
@@ -111,30 +121,25 @@ impl Installation {
         }
         for (table, kind) in CONTENTS.into_iter().filter(|(table, _)| exists(table)) {
             let sql = format!("SELECT COUNT(*) AS total FROM {}", tables.name(table));
-            for row in fetch::<P>(conn, &sql).await? {
+            for row in fetch(conn, &sql).await? {
                 found.contents.push((kind, row.count("total")?));
             }
         }
         if exists(LEASES) {
-            let sql = FIND_HELD_LEASES.inline::<P>(tables, &Values::default());
-            found.held_leases = names::<P>(conn, &sql).await?;
+            let sql = FIND_HELD_LEASES.inline(tables, &Values::default());
+            found.held_leases = names(conn, &sql).await?;
         }
         if exists(MIGRATIONS) {
-            let (records, known) = (tables.migrations(), P::MIGRATIONS.len());
+            let (records, known) = (tables.migrations(), dialect.migrations().len());
             let sql = format!("SELECT 1 FROM {records} WHERE version > {known}");
-            found.is_newer = !fetch::<P>(conn, &sql).await?.is_empty();
+            found.is_newer = !fetch(conn, &sql).await?.is_empty();
         }
         Ok(found)
     }
 }
 
-/// Runs one step. After an error the connection must be closed.
-pub(crate) async fn execute<P: Protocol>(conn: &mut Conn<P>, sql: &str) -> sqlx::Result<()> {
-    fetch::<P>(conn, sql).await.map(drop)
-}
-
-async fn names<P: Protocol>(conn: &mut Conn<P>, sql: &str) -> sqlx::Result<Vec<String>> {
-    fetch::<P>(conn, sql).await?.iter().map(|row| row.text("name")).collect()
+async fn names(conn: &mut Conn, sql: &str) -> sqlx::Result<Vec<String>> {
+    fetch(conn, sql).await?.iter().map(|row| row.text("name")).collect()
 }
 
 /// These names with the table prefix, as a list of literals. A prefix has no special character.

@@ -1,24 +1,24 @@
 //! Reads the response to a list of statements.
 
 use futures_util::TryStreamExt;
-use sqlx::{Column, Database, Either, Execute, Executor, Row as _};
+use sqlx::{Either, Execute, Executor};
 
-use super::{Conn, Driver, Statement};
+use super::{Driver, Statement, TypedConn};
 
 /// The results of the statements that have finished.
-pub struct Response<P: Driver> {
+pub struct Response {
     /// For each statement that was sent. Empty if it has no name.
     pub(super) names: Vec<&'static str>,
-    pub(super) results: Vec<Finished<P>>,
+    pub(super) results: Vec<Finished>,
 }
 
-pub(super) struct Finished<P: Driver> {
-    pub(super) rows: Vec<Row<P>>,
+pub(super) struct Finished {
+    pub(super) rows: Vec<Row>,
     /// The rows that a write matched.
     pub(super) changed: u64,
 }
 
-impl<P: Driver> Response<P> {
+impl Response {
     pub(super) fn new() -> Self {
         Self { names: Vec::new(), results: Vec::new() }
     }
@@ -29,15 +29,15 @@ impl<P: Driver> Response<P> {
         self.names.extend(sql.matches(';').map(|_| "").chain([name]));
     }
 
-    pub(super) async fn receive(
+    pub(super) async fn receive<P: Driver>(
         &mut self,
-        conn: &mut Conn<P>,
+        conn: &mut TypedConn<P>,
         message: impl Execute<'static, P::Db> + 'static,
     ) -> sqlx::Result<()> {
         let (mut parts, mut rows) = (P::executor(conn).fetch_many(message), Vec::new());
         while let Some(part) = parts.try_next().await? {
             match part {
-                Either::Right(row) => rows.push(Row(row)),
+                Either::Right(row) => rows.push(P::row(row)),
                 Either::Left(end) => self.results.push(Finished {
                     rows: std::mem::take(&mut rows),
                     changed: P::rows_affected(&end),
@@ -52,7 +52,7 @@ impl<P: Driver> Response<P> {
     }
 
     /// A result for each time that one of these statements ran.
-    pub(super) fn of(&self, wanted: &[Statement]) -> impl Iterator<Item = &Finished<P>> {
+    pub(super) fn of(&self, wanted: &[Statement]) -> impl Iterator<Item = &Finished> {
         let named = self.names.iter().zip(&self.results);
         named.filter(|(name, _)| wanted.iter().any(|it| it.name == **name)).map(|it| it.1)
     }
@@ -62,12 +62,12 @@ impl<P: Driver> Response<P> {
     }
 
     /// The rows that have this column.
-    pub(super) fn rows_with(&self, column: &str) -> impl Iterator<Item = &Row<P>> {
+    pub(super) fn rows_with(&self, column: &str) -> impl Iterator<Item = &Row> {
         let rows = self.results.iter().flat_map(|result| &result.rows);
         rows.filter(move |row| row.has(column))
     }
 
-    pub(super) fn row_with(&self, column: &str) -> Option<&Row<P>> {
+    pub(super) fn row_with(&self, column: &str) -> Option<&Row> {
         self.rows_with(column).last()
     }
 
@@ -80,7 +80,7 @@ impl<P: Driver> Response<P> {
         self.row_with(column).map_or(Ok(None), |row| row.opt_text(column))
     }
 
-    pub(crate) fn into_rows(self) -> Vec<Row<P>> {
+    pub(crate) fn into_rows(self) -> Vec<Row> {
         self.results.into_iter().flat_map(|result| result.rows).collect()
     }
 }
@@ -90,19 +90,26 @@ pub(super) fn out_of_step() -> sqlx::Error {
 }
 
 /// A row of any database.
-pub(crate) struct Row<P: Driver>(pub(super) <P::Db as Database>::Row);
+pub struct Row(pub(super) Box<dyn Cells>);
 
-impl<P: Driver> Row<P> {
+/// The values of a driver's row. Outside a dialect, fence reads only integers and bytes.
+pub(super) trait Cells: Send + Sync {
+    fn has(&self, column: &str) -> bool;
+    fn int(&self, column: &str) -> sqlx::Result<Option<i64>>;
+    fn bytes(&self, column: &str) -> sqlx::Result<Option<&[u8]>>;
+}
+
+impl Row {
     pub(super) fn has(&self, column: &str) -> bool {
-        self.0.columns().iter().any(|it| it.name() == column)
+        self.0.has(column)
     }
 
-    pub(super) fn opt_int(&self, column: &str) -> sqlx::Result<Option<i64>> {
-        P::int(&self.0, column)
+    pub(crate) fn opt_int(&self, column: &str) -> sqlx::Result<Option<i64>> {
+        self.0.int(column)
     }
 
     pub(super) fn opt_text(&self, column: &str) -> sqlx::Result<Option<String>> {
-        Ok(P::bytes(&self.0, column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+        Ok(self.0.bytes(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
     }
 
     pub(super) fn int(&self, column: &str) -> sqlx::Result<i64> {

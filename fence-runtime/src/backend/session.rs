@@ -1,10 +1,13 @@
 //! Connect options and session settings of the fence's own connections.
 
-use std::{fmt, future::Future, time::Duration};
+use async_trait::async_trait;
+use std::{any::Any, fmt, time::Duration};
 
 use sqlx::{AssertSqlSafe, Connection, Executor, SqlSafeStr};
 
-use super::{Conn, Driver, Options, hidden_sqlx};
+use super::{
+    Conn, Driver, ONE_DATABASE, Options, Sql, TypedConn, distribution::CommitId, hidden_sqlx,
+};
 use crate::error::Error;
 
 /// What a connection is for.
@@ -57,11 +60,9 @@ pub struct OptionalTls<'a> {
     pub(crate) turn_off: &'static str,
 }
 
-/// Sets up connections.
-pub trait Sessions: Driver {
-    /// Makes a session reject writes.
-    const MAKE_READ_ONLY: &'static str;
-
+/// Reads and adapts the connect options of a driver.
+#[async_trait]
+pub trait Connecting: Driver {
     /// Rejects connect options with which a job would not work.
     fn check_options(_options: &Options<Self::Db>) -> Result<(), Error> {
         Ok(())
@@ -78,49 +79,87 @@ pub trait Sessions: Driver {
         None
     }
 
+    /// The same options for the database `name`.
+    fn with_database(options: Options<Self::Db>, _name: &str) -> Options<Self::Db> {
+        options
+    }
+
+    /// Does a connection with these options prove, within `timeout`, that it keeps its server
+    /// session between transactions?
+    async fn keeps_session(
+        _options: &Options<Self::Db>,
+        _other: &mut Conn,
+        _timeout: Duration,
+    ) -> Result<bool, sqlx::Error> {
+        Ok(true)
+    }
+}
+
+/// What fence keeps beside a connection, for as long as the connection lives.
+pub trait SessionState: Any + Send + Sync {
+    /// When to close an idle connection that the server would otherwise abort.
+    fn idle_timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Whether a job's write after the end of its transaction would be committed.
+    fn can_write_outside(&self) -> bool {
+        false
+    }
+
+    /// The open fenced transaction of this self.
+    fn commit_id(&self) -> CommitId {
+        CommitId::Transaction(0)
+    }
+}
+
+impl dyn SessionState {
+    pub(super) fn typed<P: Driver>(&mut self) -> &mut P::Session {
+        (self as &mut dyn Any).downcast_mut().expect(ONE_DATABASE)
+    }
+}
+
+/// Sets up connections.
+#[async_trait]
+pub trait Sessions: Sql {
+    /// Makes a session reject writes.
+    fn make_read_only(&self) -> &'static str;
+
     /// Overrides settings of the server or the pool's hook that fence's own SQL cannot work with.
-    fn prepare(
-        _conn: &mut Conn<Self>,
-        _purpose: Purpose,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send {
-        async { Ok(()) }
+    async fn prepare(&self, _conn: &mut Conn, _purpose: Purpose) -> Result<(), sqlx::Error> {
+        Ok(())
     }
 
     /// The state of a new connection for lease queries or renewals. Unless it `is_direct`, a pooler
     /// may give each of its transactions another server session.
-    fn own_session(_purpose: Purpose, _is_direct: bool) -> Self::Session {
-        Self::Session::default()
-    }
+    fn own_session(&self, purpose: Purpose, is_direct: bool) -> Box<dyn SessionState>;
     /// Makes a new job connection read-only outside fenced transactions.
-    fn start_session(
-        conn: &mut Conn<Self>,
+    async fn start_session(
+        &self,
+        conn: &mut Conn,
         settings: &SessionSettings,
-    ) -> impl Future<Output = Result<Self::Session, sqlx::Error>> + Send;
+    ) -> Result<Box<dyn SessionState>, sqlx::Error>;
 
     /// Restores that state before the next transaction. The pool's hooks may have changed the
     /// session, or replaced the connection.
-    fn resume_session(
-        conn: &mut Conn<Self>,
-        session: &mut Self::Session,
+    async fn resume_session(
+        &self,
+        conn: &mut Conn,
+        session: &mut dyn SessionState,
         settings: &SessionSettings,
-    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
-
-    /// When to close an idle connection that the server would otherwise abort.
-    fn idle_timeout(_session: &Self::Session) -> Option<Duration> {
-        None
-    }
+    ) -> Result<(), sqlx::Error>;
 
     /// The server takes no connections yet, as during its recovery.
-    fn is_starting(_error: &sqlx::Error) -> bool {
+    fn is_starting(&self, _error: &sqlx::Error) -> bool {
         false
     }
     /// The server, the database or the user has no connection left.
-    fn is_full(_error: &sqlx::Error) -> bool {
+    fn is_full(&self, _error: &sqlx::Error) -> bool {
         false
     }
 
     /// The server rejected one of fence's statements because it is read-only.
-    fn is_read_only(_error: &sqlx::Error) -> bool {
+    fn is_read_only(&self, _error: &sqlx::Error) -> bool {
         false
     }
 }
@@ -165,35 +204,35 @@ impl std::error::Error for WrongServer {}
 /// Applies `settings` to a new connection, and has sqlx count one transaction on it for good. A
 /// job's `begin()` is then a savepoint, and fence can send its own BEGIN and COMMIT messages.
 pub(super) async fn start_inside<P: Driver>(
-    conn: &mut Conn<P>,
+    conn: &mut TypedConn<P>,
     settings: String,
 ) -> Result<(), sqlx::Error> {
     let sql = AssertSqlSafe(format!("{settings}; START TRANSACTION")).into_sql_str();
     // Dropping the transaction would lower the count again.
     std::mem::forget(conn.begin_with(sql).await?);
     P::executor(conn).execute("COMMIT").await?;
-    expect_depth::<P>(conn, 1)
+    expect_depth(conn, 1)
 }
 
 /// Has [`start_inside`] run on this connection?
-pub(super) fn is_started<P: Driver>(conn: &Conn<P>) -> bool {
+pub(super) fn is_started(conn: &impl Connection) -> bool {
     hidden_sqlx::depth(conn) == 1
 }
 
 /// Checks that sqlx counts nested transactions as fence expects: `sqlx-core` is exempt from semver.
-pub(crate) async fn check_depth<P: Driver>(conn: &mut Conn<P>) -> Result<(), sqlx::Error> {
-    expect_depth::<P>(conn, 0)?;
+pub(super) async fn check_depth(conn: &mut impl Connection) -> Result<(), sqlx::Error> {
+    expect_depth(conn, 0)?;
     let mut outer = conn.begin().await?;
-    expect_depth::<P>(&outer, 1)?;
+    expect_depth(&*outer, 1)?;
     let inner = outer.begin().await?;
-    expect_depth::<P>(&inner, 2)?;
+    expect_depth(&*inner, 2)?;
     inner.rollback().await?;
-    expect_depth::<P>(&outer, 1)?;
+    expect_depth(&*outer, 1)?;
     outer.rollback().await?;
-    expect_depth::<P>(conn, 0)
+    expect_depth(conn, 0)
 }
 
-fn expect_depth<P: Driver>(conn: &Conn<P>, expected: usize) -> Result<(), sqlx::Error> {
+fn expect_depth(conn: &impl Connection, expected: usize) -> Result<(), sqlx::Error> {
     let found = hidden_sqlx::depth(conn);
     if found == expected {
         return Ok(());

@@ -1,36 +1,39 @@
 //! Verifies the server and the tables.
 
-use std::future::Future;
+use async_trait::async_trait;
 
 use super::{
-    Conn, Query, Tables, access::Role, distribution::Distribution, doctor::Diagnostics,
+    Conn, Tables, access::Role, distribution::Distribution, doctor::Diagnostics,
     protect::Protection, removal::Removal,
 };
 use crate::error::{Error, ErrorKind};
 
 /// Verifies the server and the tables.
+#[async_trait]
 pub trait Setup: Protection + Diagnostics + Distribution + Removal {
     /// Checks the server, and the lease table if this login can see it. Reports each problem with
     /// its fix. One that prevents further checks is returned instead.
-    fn verify(
-        conn: &mut Conn<Self>,
+    async fn verify(
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
-    ) -> impl Future<Output = Result<(), Error>> + Send;
+    ) -> Result<(), Error>;
     /// The checks that need the privileges on the tables.
-    fn verify_use(
-        conn: &mut Conn<Self>,
+    async fn verify_use(
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
-    ) -> impl Future<Output = Result<(), Error>> + Send;
+    ) -> Result<(), Error>;
     /// The tables and views that have the table prefix and that this login can see, without it.
-    fn relations(conn: &mut Conn<Self>, tables: &Tables) -> impl Query<Vec<String>>;
+    async fn relations(&self, conn: &mut Conn, tables: &Tables) -> sqlx::Result<Vec<String>>;
     /// The session's role, as a GRANT names it.
-    fn login(_conn: &mut Conn<Self>) -> impl Query<String> {
-        async { Ok(String::new()) }
+    async fn login(&self, _conn: &mut Conn) -> sqlx::Result<String> {
+        Ok(String::new())
     }
     /// What a role needs beside the privileges on tables, each as in `EXECUTE ON …`.
-    fn other_privileges(_tables: &Tables, _role: Role) -> Vec<String> {
+    fn other_privileges(&self, _tables: &Tables, _role: Role) -> Vec<String> {
         Vec::new()
     }
 }

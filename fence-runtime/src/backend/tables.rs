@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use super::{Row, Sql};
+use super::{Dialect, Purpose, Row, SessionState};
 use crate::error::{Error, ErrorKind};
 
 /// Where the tables are.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Tables {
+    pub(crate) dialect: Dialect,
     /// What stands for `/*prefix*/` in the migrations: schema and table prefix.
     pub(super) prefix: String,
     /// Stands before the prefix in every statement, but not in the migrations.
@@ -27,7 +28,7 @@ pub struct Tables {
 
 impl Tables {
     pub(crate) fn new(
-        quote: char,
+        dialect: Dialect,
         schema: Option<&str>,
         table_prefix: &str,
     ) -> Result<Self, Error> {
@@ -56,9 +57,32 @@ impl Tables {
             );
             return Err(Error::new(ErrorKind::Config, message));
         }
+        let quote = dialect.quote();
         let schema = schema.map(|schema| format!("{quote}{schema}{quote}."));
         let prefix = schema.unwrap_or_default() + table_prefix;
-        Ok(Self { digest: digest(&prefix), prefix, ..Self::default() })
+        Ok(Self { digest: digest(&prefix), prefix, ..Self::unprefixed(dialect) })
+    }
+
+    /// For a statement that names none of fence's tables.
+    pub(super) fn unprefixed(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            prefix: String::new(),
+            space: "",
+            digest: String::new(),
+            topology: Default::default(),
+            templates: Default::default(),
+            has_routines: Arc::default(),
+            #[cfg(feature = "mysql")]
+            is_mariadb: Arc::default(),
+            #[cfg(feature = "sqlite")]
+            writers: Arc::default(),
+        }
+    }
+
+    /// The state of a connection that only sets fence up or checks it.
+    pub(crate) fn setup_session(&self) -> Box<dyn SessionState> {
+        self.dialect.own_session(Purpose::Setup, false)
     }
 
     /// The full name of a table or function, ready for a statement.
@@ -128,7 +152,7 @@ impl Tables {
     }
 
     /// The values of the column `name` that begin with the table prefix, without that prefix.
-    pub(super) fn without_prefix<P: Sql>(&self, rows: &[Row<P>]) -> sqlx::Result<Vec<String>> {
+    pub(super) fn without_prefix(&self, rows: &[Row]) -> sqlx::Result<Vec<String>> {
         let mut names = Vec::new();
         for row in rows {
             names.extend(row.text("name")?.strip_prefix(self.parts().1).map(str::to_owned));

@@ -1,6 +1,6 @@
 //! The SQL of the test kit.
 
-use super::{Conn, Identity, Link, List, Sql, Tables, fetch, statements, values};
+use super::{Conn, Identity, Link, List, Tables, fetch, statements, values};
 use crate::{model::lease::LeaseName, plan::rows::new_version};
 
 statements! {
@@ -16,31 +16,25 @@ statements! {
 }
 
 /// Makes the lease's waiting work due now, and returns how many units had a delay.
-pub(crate) async fn end_delays<P: Sql>(
-    link: &mut Link<'_, P>,
-    lease: &LeaseName,
-) -> sqlx::Result<u64> {
+pub(crate) async fn end_delays(link: &mut Link<'_>, lease: &LeaseName) -> sqlx::Result<u64> {
     let list = List::of(&[END_DELAYS], &values!(lease: lease, new_version: new_version()));
     Ok(link.write(list).await?.changed(END_DELAYS))
 }
 
 /// Deletes the row of the run's work, which has its attempts and its backoff.
-pub(crate) async fn delete_attempts<P: Sql>(
-    link: &mut Link<'_, P>,
-    id: &Identity,
-) -> sqlx::Result<()> {
+pub(crate) async fn delete_attempts(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<()> {
     let Some(attempt) = id.claim().attempt else { return Ok(()) };
     let values = values!(lease: id.name, key: attempt.row().work_key);
     link.write(List::of(&[DELETE_ATTEMPTS], &values)).await.map(drop)
 }
 
 /// Deletes the completion records and the steps of this run and of the later runs of its lease.
-pub(crate) async fn delete_completions<P: Sql>(
-    conn: &mut Conn<P>,
+pub(crate) async fn delete_completions(
+    conn: &mut Conn,
     tables: &Tables,
     since: &Identity,
 ) -> sqlx::Result<()> {
     // A successor that has given the work up has left its steps.
-    fetch::<P>(conn, &REOPEN_STEPS.inline::<P>(tables, &since.values())).await?;
-    fetch::<P>(conn, &REOPEN_WORK.inline::<P>(tables, &since.values())).await.map(drop)
+    fetch(conn, &REOPEN_STEPS.inline(tables, &since.values())).await?;
+    fetch(conn, &REOPEN_WORK.inline(tables, &since.values())).await.map(drop)
 }

@@ -1,9 +1,11 @@
 //! Fenced transactions and reads: what a database does at their beginning and at their end.
 
-use std::{future::Future, time::Duration};
+use async_trait::async_trait;
+
+use std::time::Duration;
 
 use super::{
-    Identity, Link, List, Query, Sql, Tables, Values, done,
+    Identity, Link, List, Sql, Tables, Values, done,
     steps::{self, Record},
     transitions,
 };
@@ -198,66 +200,66 @@ pub(crate) fn new_tx_id() -> String {
 }
 
 /// Begins and ends the transactions of jobs.
+#[async_trait]
 pub trait Transactions: Sql {
     /// After a rollback the database can always tell a transaction that something had committed
     /// from one that a deadlock had rolled back.
-    const DETECTS_EARLY_COMMITS: bool;
+    fn detects_early_commits(&self) -> bool;
 
     /// Opens a fenced transaction, and returns its server session. `None`: this run does not hold
     /// the lease.
-    fn begin(
-        link: &mut Link<'_, Self>,
+    async fn begin(
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         opening: &Opening,
-    ) -> impl Query<Option<Values>>;
+    ) -> sqlx::Result<Option<Values>>;
     /// Proves that the transaction is the one that `begin` has opened, and commits it. `lease`: a
     /// release is part of the transaction.
-    fn commit(
-        link: &mut Link<'_, Self>,
+    async fn commit(
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         lease: &LeaseAfter,
-    ) -> impl Future<Output = End> + Send;
+    ) -> End;
     /// Rolls back in whatever state the connection is. [`Outcome::Unknown`]: something had ended
     /// the transaction before, and may have committed it.
-    fn roll_back(link: &mut Link<'_, Self>, tx_id: &str) -> impl Future<Output = End> + Send;
+    async fn roll_back(&self, link: &mut Link<'_>, tx_id: &str) -> End;
 
     /// Opens a transaction that the server keeps read-only. Fails on a standby, and on a server
     /// that has not seen this run acquire its lease.
-    fn begin_read(link: &mut Link<'_, Self>, id: &Identity) -> impl Query<Values>;
+    async fn begin_read(&self, link: &mut Link<'_>, id: &Identity) -> sqlx::Result<Values>;
     /// Ends a read. [`Outcome::Unknown`]: it was no longer the transaction that was opened.
-    fn end_read(link: &mut Link<'_, Self>, tx_id: &str) -> impl Future<Output = End> + Send;
-    /// Whether a job's write after the end of its transaction would be committed.
-    fn can_write_outside(_session: &Self::Session) -> bool {
-        false
-    }
+    async fn end_read(&self, link: &mut Link<'_>, tx_id: &str) -> End;
     /// Rejects further writes on such a session, if the driver has ended the transaction.
-    fn contain(_link: &mut Link<'_, Self>) {}
+    fn contain(&self, _link: &mut Link<'_>) {}
     /// Selects `is_executing` of the server session that `begin` or `begin_read` returned.
-    fn find_session(_tables: &Tables, _session: &Values) -> List {
+    fn find_session(&self, _tables: &Tables, _session: &Values) -> List {
         List::default()
     }
     /// Selects `idle_us` of that session, unless it is executing a statement.
-    fn find_idle_session(_session: &Values) -> List {
+    fn find_idle_session(&self, _session: &Values) -> List {
         List::default()
     }
 }
 
 /// Whether the server session of a transaction works on a statement. `None`: it is gone.
-pub(crate) async fn is_executing<P: Transactions>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn is_executing(
+    link: &mut Link<'_>,
     session: &Values,
 ) -> sqlx::Result<Option<bool>> {
-    let find = P::find_session(link.tables, session);
+    let find = link.dialect().find_session(link.tables, session);
     Ok(link.read_primary(find).await?.int("is_executing")?.map(|it| it != 0))
 }
 
 /// How long the server session of a transaction has been idle. `None`: it is busy, gone or hidden.
-pub(crate) async fn idle_time<P: Transactions>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn idle_time(
+    link: &mut Link<'_>,
     session: &Values,
 ) -> sqlx::Result<Option<Duration>> {
-    let idle = link.read_primary(P::find_idle_session(session)).await?.int("idle_us")?;
+    let idle =
+        link.read_primary(link.dialect().find_idle_session(session)).await?.int("idle_us")?;
     Ok(idle.and_then(|micros| micros.try_into().ok()).map(Duration::from_micros))
 }

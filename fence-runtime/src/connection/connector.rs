@@ -14,7 +14,6 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, Either, select},
 };
-use sqlx::{ConnectOptions, Connection, Executor, Pool};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout_at},
@@ -24,12 +23,11 @@ use tracing::warn;
 use super::{
     hooks::Hooked,
     own_task,
+    service_pool::{Endpoint, ServicePool},
     timeout::{timeout_error, unpanicked, with_timeout},
 };
 use crate::{
-    backend::{
-        Backend, Driver, Options, Pooler, Purpose, SessionOf, Sessions, hidden_sqlx, options_of,
-    },
+    backend::{Conn, Dialect, Pooler, Purpose, SessionState},
     error::Error,
     limits::{CONNECT_RETRY_DELAY, DISCONNECT_TIMEOUT, LONGEST_GRACE_PERIOD, jittered},
 };
@@ -37,18 +35,12 @@ use crate::{
 /// When a slow attempt to connect is joined by a second one that shows the cause.
 const DIAGNOSIS_DELAY: Duration = Duration::from_millis(500);
 
-/// Returns the connect options to use now.
-pub(crate) type OptionsSource<DB> = Arc<dyn Fn() -> Options<DB> + Send + Sync>;
-
-pub(crate) struct Connector<DB: Backend> {
-    pub(crate) pool: Pool<DB>,
+pub(crate) struct Connector {
+    pub(crate) pool: Arc<dyn ServicePool>,
     pub(crate) response_timeout: Duration,
     /// What `build` verifies. `None`: an `Admin` without a fence, which works through any pooler.
     pub(crate) pooler: Option<Pooler>,
-    /// The pool's options when the fence was built.
-    first_options: Arc<Options<DB>>,
-    direct: Option<OptionsSource<DB>>,
-    renewal: Option<OptionsSource<DB>>,
+
     /// Decided by the first renewal connection.
     renewal_runs_hook: OnceLock<bool>,
     /// One extra connection at a time, so that a slow server does not get twice the load.
@@ -63,47 +55,30 @@ pub(crate) enum ConnectError {
     Hook,
 }
 
-impl<DB: Backend> Connector<DB> {
-    pub(crate) fn new(
-        pool: Pool<DB>,
-        direct: Option<OptionsSource<DB>>,
-        renewal: Option<OptionsSource<DB>>,
-        response_timeout: Duration,
-    ) -> Self {
+impl Connector {
+    pub(crate) fn new(pool: Arc<dyn ServicePool>, response_timeout: Duration) -> Self {
         Self {
-            first_options: pool.connect_options(),
             pool,
             response_timeout,
             pooler: None,
-            direct,
-            renewal,
+
             renewal_runs_hook: OnceLock::new(),
             diagnosing: Arc::default(),
         }
     }
 
-    pub(crate) fn acquire_timeout(&self) -> Duration {
-        // Adding `Duration::MAX` to an instant would panic.
-        self.pool.options().get_acquire_timeout().min(LONGEST_GRACE_PERIOD)
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.pool.dialect()
     }
 
-    pub(crate) fn options(&self, purpose: Purpose) -> Options<DB> {
-        let renewal = self.renewal.as_ref().filter(|_| matches!(purpose, Purpose::Renewal));
-        let source = renewal.or(self.direct.as_ref());
-        let mut options = source.map_or_else(|| options_of(&self.pool), |source| source());
-        // At the pool's level, polls and renewals would fill the log of an idle service.
-        if matches!(purpose, Purpose::Leases | Purpose::Renewal)
-            && hidden_sqlx::logs_statements(&options)
-        {
-            // sqlx does not export the type of a level.
-            options = options.log_statements("trace".parse().expect("a valid level"));
-        }
-        DB::Protocol::options(options, purpose)
+    pub(crate) fn acquire_timeout(&self) -> Duration {
+        // Adding `Duration::MAX` to an instant would panic.
+        self.pool.acquire_timeout().min(LONGEST_GRACE_PERIOD)
     }
 
     /// Whether an open connection for lease queries may have another role than a new one would.
     pub(crate) fn may_have_changed_role(&self) -> bool {
-        self.direct.is_some() || !Arc::ptr_eq(&self.first_options, &self.pool.connect_options())
+        self.pool.is_bypassed() || self.pool.has_new_options()
     }
 
     /// Runs lease queries in their [own task](own_task), if renewal has shown that `after_connect`
@@ -119,11 +94,11 @@ impl<DB: Backend> Connector<DB> {
     }
 
     /// The state of a new connection for lease queries or renewals.
-    pub(crate) fn session(&self, purpose: Purpose) -> SessionOf<DB> {
+    pub(crate) fn session(&self, purpose: Purpose) -> Box<dyn SessionState> {
         // `keeper_options` may lead through any pooler.
-        let is_unchecked = matches!(purpose, Purpose::Renewal) && self.renewal.is_some();
+        let is_unchecked = matches!(purpose, Purpose::Renewal) && self.pool.has_renewal_options();
         let has_sessions = self.pooler.is_some_and(|it| it != Pooler::Transaction);
-        DB::Protocol::own_session(purpose, has_sessions && !is_unchecked)
+        self.dialect().own_session(purpose, has_sessions && !is_unchecked)
     }
 
     /// One attempt to connect.
@@ -131,13 +106,12 @@ impl<DB: Backend> Connector<DB> {
         &self,
         purpose: Purpose,
         timeout: Duration,
-    ) -> Result<Hooked<DB>, ConnectError> {
+    ) -> Result<Box<dyn Hooked>, ConnectError> {
         let deadline = Instant::now() + timeout;
-        let options = unpanicked(async { self.options(purpose) }).await?;
-        let hooked = Hooked::connect(self.pool.options(), options.clone());
-        let hooked = pin!(timeout_at(deadline, unpanicked(hooked.boxed())));
+        let endpoint = unpanicked(async { self.pool.endpoint(purpose) }).await?;
+        let hooked = pin!(timeout_at(deadline, unpanicked(endpoint.connect())));
         let is_reachable = AtomicBool::new(false);
-        let rejected = pin!(self.diagnose(&options, timeout, &is_reachable));
+        let rejected = pin!(self.diagnose(&endpoint, timeout, &is_reachable));
         let connected = match select(hooked, rejected).await {
             Either::Left((connected, _)) => connected,
             // A full server may have rejected it only because the first one got the last slot.
@@ -154,7 +128,7 @@ impl<DB: Backend> Connector<DB> {
             Err(_) if is_reachable.load(Relaxed) => return Err(ConnectError::Hook),
             Err(_) => return Err(timeout_error(timeout).into()),
         };
-        with_timeout(self.response_timeout, self.prepare(&mut conn, purpose)).await??;
+        with_timeout(self.response_timeout, self.prepare(conn.conn(), purpose)).await??;
         Ok(conn)
     }
 
@@ -163,20 +137,20 @@ impl<DB: Backend> Connector<DB> {
         self.pooler == Some(Pooler::Session)
     }
 
-    async fn prepare(&self, conn: &mut DB::Connection, purpose: Purpose) -> sqlx::Result<()> {
+    async fn prepare(&self, conn: &mut Conn, purpose: Purpose) -> sqlx::Result<()> {
         // The pooler assigns a server connection at the first query. Without this one, the first
         // renewal would find that the jobs have taken them all.
         if self.may_queue() {
-            DB::Protocol::executor(conn).execute("SELECT 1").await?;
+            conn.execute("SELECT 1").await?;
         }
-        DB::Protocol::prepare(conn, purpose).await
+        conn.dialect().prepare(conn, purpose).await
     }
 
     /// Resolves when a plain connection meets an error that a pool would retry silently. It keeps
     /// trying after a success, because a server can be full again a moment later.
     async fn diagnose(
         &self,
-        options: &Options<DB>,
+        endpoint: &Arc<dyn Endpoint>,
         timeout: Duration,
         is_reachable: &AtomicBool,
     ) -> sqlx::Error {
@@ -184,12 +158,12 @@ impl<DB: Backend> Connector<DB> {
         loop {
             sleep(DIAGNOSIS_DELAY.min(timeout / 2)).await;
             let turn = self.diagnosing.clone().lock_owned();
-            let options = options.clone();
+            let endpoint = endpoint.clone();
             let attempt = async move {
                 let turn = turn.await;
                 let plain = async move {
                     let _turn = turn;
-                    options.connect().await?.close().await
+                    endpoint.connect_plain().await?.close().await
                 };
                 // This task is never cancelled, so that the server never sees half a handshake.
                 tokio::spawn(timeout_at(deadline, plain.boxed())).await
@@ -197,7 +171,7 @@ impl<DB: Backend> Connector<DB> {
             let Ok(attempted) = own_task::run(attempt.boxed()).await else { continue };
             match attempted {
                 Ok(Ok(Ok(()))) => is_reachable.store(true, Relaxed),
-                Ok(Ok(Err(error))) if Self::is_transient(&error) => return error,
+                Ok(Ok(Err(error))) if is_transient(self.dialect(), &error) => return error,
                 _ => {}
             }
         }
@@ -208,10 +182,10 @@ impl<DB: Backend> Connector<DB> {
         &self,
         purpose: Purpose,
         timeout: Duration,
-    ) -> Result<DB::Connection, ConnectError> {
+    ) -> Result<Box<Conn>, ConnectError> {
         let connected = with_timeout(timeout, async {
-            let mut conn = self.options(purpose).connect().await?;
-            self.prepare(&mut conn, purpose).await.map(|()| conn)
+            let mut conn = self.pool.endpoint(purpose).connect_plain().await?;
+            self.prepare(&mut *conn, purpose).await.map(|()| conn)
         });
         Ok(connected.await??)
     }
@@ -221,7 +195,7 @@ impl<DB: Backend> Connector<DB> {
     pub(crate) async fn connect_for_renewal(
         &self,
         timeout: Duration,
-    ) -> Result<DB::Connection, ConnectError> {
+    ) -> Result<Box<Conn>, ConnectError> {
         if self.renewal_runs_hook.get() != Some(&false) {
             match self.connect(Purpose::Renewal, timeout).await {
                 Ok(conn) => {
@@ -249,7 +223,7 @@ impl<DB: Backend> Connector<DB> {
         loop {
             match attempt(timeout).await {
                 Err(ConnectError::Server(error))
-                    if Self::is_transient(&error) && started.elapsed() < timeout =>
+                    if is_transient(self.dialect(), &error) && started.elapsed() < timeout =>
                 {
                     sleep(jittered(CONNECT_RETRY_DELAY)).await;
                 }
@@ -257,21 +231,19 @@ impl<DB: Backend> Connector<DB> {
             }
         }
     }
+}
 
-    /// The server is down, starting, or out of connections.
-    pub(crate) fn is_transient(error: &sqlx::Error) -> bool {
-        match error {
-            sqlx::Error::Io(io) => io.kind() == io::ErrorKind::ConnectionRefused,
-            sqlx::Error::Database(_) => {
-                DB::Protocol::is_starting(error) || DB::Protocol::is_full(error)
-            }
-            _ => false,
-        }
+/// The server is down, starting, or out of connections.
+pub(super) fn is_transient(dialect: Dialect, error: &sqlx::Error) -> bool {
+    match error {
+        sqlx::Error::Io(io) => io.kind() == io::ErrorKind::ConnectionRefused,
+        sqlx::Error::Database(_) => dialect.is_starting(error) || dialect.is_full(error),
+        _ => false,
     }
 }
 
 /// Closes a connection so that the server does not count it as aborted.
-pub(crate) async fn close(conn: impl Connection) {
+pub(crate) async fn close(conn: Box<Conn>) {
     // The connection is gone afterwards, whatever the result.
     let _ = with_timeout(DISCONNECT_TIMEOUT, conn.close()).await;
 }

@@ -3,11 +3,9 @@
 //! sqlx does not expose the hooks. Each connection therefore lives in a private pool of one, cloned
 //! from the service's [`PoolOptions`].
 
-use std::{
-    ops::{Deref, DerefMut},
-    time::Duration,
-};
+use std::time::Duration;
 
+use async_trait::async_trait;
 use futures_util::FutureExt;
 use sqlx::{
     Pool,
@@ -15,25 +13,45 @@ use sqlx::{
 };
 use tokio::task::JoinHandle;
 
-use super::timeout::with_timeout;
+use super::{service_pool::ServicePool, timeout::with_timeout};
 use crate::{
-    backend::{Backend, Options, hidden_sqlx},
+    backend::{Backend, Conn, Driver, Options, Purpose, hidden_sqlx},
     limits::LONGEST_GRACE_PERIOD,
 };
 
 const HELD: &str = "a released connection is acquired before it is used";
 
 /// A connection that has run `after_connect`. Dropping it closes the socket at once.
-pub(crate) struct Hooked<DB: Backend> {
+#[async_trait]
+pub(crate) trait Hooked: Send + Sync {
+    fn conn(&mut self) -> &mut Conn;
+    /// Runs `after_release` in the background.
+    fn release(&mut self, timeout: Duration);
+    /// Runs `before_acquire` after a [`release`](Self::release). If that hook rejects the
+    /// connection, a new one for this `purpose` replaces it. False: it was closed on release.
+    async fn acquire(
+        &mut self,
+        service: &dyn ServicePool,
+        purpose: Purpose,
+    ) -> Result<bool, sqlx::Error>;
+    /// Whether [`acquire`](Self::acquire) would have to wait for `after_release` and its ping.
+    fn is_releasing(&self) -> bool;
+    /// Waits for `after_release`.
+    async fn released(&mut self);
+    fn detach(self: Box<Self>) -> Box<Conn>;
+    async fn close(self: Box<Self>);
+}
+
+pub(super) struct PoolOfOne<DB: Backend> {
     pool: Pool<DB>,
     /// `None` while it is released.
     conn: Option<PoolConnection<DB>>,
     releasing: Option<JoinHandle<()>>,
 }
 
-impl<DB: Backend> Hooked<DB> {
+impl<DB: Backend> PoolOfOne<DB> {
     /// Retries as a pool does, until it is dropped.
-    pub(crate) async fn connect(
+    pub(super) async fn connect(
         hooks: &PoolOptions<DB>,
         options: Options<DB>,
     ) -> Result<Self, sqlx::Error> {
@@ -52,17 +70,30 @@ impl<DB: Backend> Hooked<DB> {
         Ok(Self { pool, conn, releasing: None })
     }
 
-    /// Runs `after_release` in the background.
-    pub(crate) fn release(&mut self, timeout: Duration) {
+    pub(super) fn into_inner(mut self) -> DB::Connection {
+        self.conn.take().expect(HELD).detach()
+    }
+}
+
+#[async_trait]
+impl<DB: Backend> Hooked for PoolOfOne<DB> {
+    fn conn(&mut self) -> &mut Conn {
+        DB::Driver::conn(self.conn.as_mut().expect(HELD))
+    }
+
+    fn release(&mut self, timeout: Duration) {
         if let Some(conn) = self.conn.take() {
             let returned = with_timeout(timeout, hidden_sqlx::return_to_pool(conn));
             self.releasing = Some(tokio::spawn(returned.map(drop).boxed()));
         }
     }
 
-    /// Runs `before_acquire` after a [`release`](Self::release). If that hook rejects the
-    /// connection, a new one with `options` replaces it. False: it was closed on release.
-    pub(crate) async fn acquire(&mut self, options: Options<DB>) -> Result<bool, sqlx::Error> {
+    async fn acquire(
+        &mut self,
+        service: &dyn ServicePool,
+        purpose: Purpose,
+    ) -> Result<bool, sqlx::Error> {
+        let options = service.typed::<DB>().options(purpose);
         self.released().await;
         if self.pool.size() == 0 {
             return Ok(false);
@@ -72,24 +103,22 @@ impl<DB: Backend> Hooked<DB> {
         Ok(true)
     }
 
-    /// Whether [`acquire`](Self::acquire) would have to wait for `after_release` and its ping.
-    pub(super) fn is_releasing(&self) -> bool {
+    fn is_releasing(&self) -> bool {
         self.releasing.as_ref().is_some_and(|task| !task.is_finished())
     }
 
-    /// Waits for `after_release`.
-    pub(crate) async fn released(&mut self) {
+    async fn released(&mut self) {
         if let Some(releasing) = &mut self.releasing {
             let _ = releasing.await;
             self.releasing = None;
         }
     }
 
-    pub(crate) fn detach(mut self) -> DB::Connection {
-        self.conn.take().expect(HELD).detach()
+    fn detach(self: Box<Self>) -> Box<Conn> {
+        DB::Driver::boxed(self.into_inner())
     }
 
-    pub(crate) async fn close(mut self) {
+    async fn close(mut self: Box<Self>) {
         self.released().await;
         if let Some(conn) = self.conn.take().or_else(|| self.pool.try_acquire()) {
             // The connection is gone afterwards, whatever the result.
@@ -98,21 +127,7 @@ impl<DB: Backend> Hooked<DB> {
     }
 }
 
-impl<DB: Backend> Deref for Hooked<DB> {
-    type Target = DB::Connection;
-
-    fn deref(&self) -> &DB::Connection {
-        self.conn.as_ref().expect(HELD)
-    }
-}
-
-impl<DB: Backend> DerefMut for Hooked<DB> {
-    fn deref_mut(&mut self) -> &mut DB::Connection {
-        self.conn.as_mut().expect(HELD)
-    }
-}
-
-impl<DB: Backend> Drop for Hooked<DB> {
+impl<DB: Backend> Drop for PoolOfOne<DB> {
     fn drop(&mut self) {
         drop(self.conn.take().map(PoolConnection::detach));
         if let Some(releasing) = &self.releasing {

@@ -9,4 +9,5 @@ mod logins;
 mod own_task;
 pub(crate) mod pool;
 pub(crate) mod read_only;
+pub(crate) mod service_pool;
 pub(crate) mod timeout;

@@ -11,7 +11,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::runtime::Handle;
 
-use crate::backend::{Backend, Errors};
+use crate::backend::Dialect;
 
 /// Returns the query's result, or an error after `timeout`. After an error the connection must be
 /// closed.
@@ -44,10 +44,10 @@ pub(crate) fn timeout_error(timeout: Duration) -> sqlx::Error {
 }
 
 /// The connection has failed, or the server has ended it. This does not include a timeout.
-pub(crate) fn is_disconnect<DB: Backend>(error: &sqlx::Error) -> bool {
+pub(crate) fn is_disconnect(dialect: Dialect, error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Io(io) => io.kind() != std::io::ErrorKind::TimedOut,
-        error => DB::Protocol::is_disconnect(error),
+        error => dialect.is_disconnect(error),
     }
 }
 

@@ -12,10 +12,10 @@ use serde::Deserialize;
 
 use super::{
     Actor, Dashboard,
+    command::{self, Command},
     handlers::{Failure, known_total},
     link::{Action, Link},
     pages::{self, Page, View, confirm::Facts},
-    source::Command,
 };
 use crate::{
     admin::{Selector, StatusQuery},
@@ -70,33 +70,33 @@ impl Dashboard {
             facts.lease = Some(self.report(&lease).await?);
             if let (Action::Rerun, Some(key)) = (action, &link.key) {
                 facts.occurrence =
-                    match self.source.occurrence(&lease, link.job.as_deref(), key).await {
+                    match self.admin.occurrence(&lease, link.job.as_deref(), key).await {
                         Err(error) if error.kind() != ErrorKind::Config => return Err(error.into()),
                         found => Some(found),
                     };
             }
         } else if let Some(job) = &link.job {
-            let page = self.source.job_counts(&Selector::all().job(job)).await?;
+            let page = self.admin.job_counts(&Selector::all().job(job)).await?;
             let page = selected.insert(self.if_known(job, page).await?);
             facts.job = page.jobs.last().cloned();
         }
         if action == Action::Retry {
             let total = selected.as_ref().and_then(|page| known_total(link, page));
             let selector = link.selector()?.with_dismissed().with_failing();
-            facts.work = Some(self.source.unfinished(&selector, total).await?);
+            facts.work = Some(self.admin.summarize(&selector, total).await?);
         }
         if action == Action::Dismiss {
             // An earlier count could lack work that the form's `as_of` includes.
-            facts.work = Some(self.source.unfinished(&link.selector()?, None).await?);
+            facts.work = Some(self.admin.summarize(&link.selector()?, None).await?);
         }
         if action == Action::Cancel {
-            let now = self.source.status(&StatusQuery::new().limit(1)).await?.now;
-            facts.open = Some((now, self.source.open_work(&link.selector()?).await?));
+            let now = self.admin.status(&StatusQuery::new().limit(1)).await?.now;
+            facts.open = Some((now, self.admin.open_work(&link.selector()?).await?));
         }
         if action == Action::Retry {
             let page = match selected {
                 Some(page) => page,
-                None => self.source.job_counts(&link.selector()?).await?,
+                None => self.admin.job_counts(&link.selector()?).await?,
             };
             let jobs = page.jobs.into_iter();
             let others = jobs.filter(|it| it.unfinished > 0 && it.job != link.job);
@@ -121,7 +121,7 @@ impl Dashboard {
             return Err(Failure(StatusCode::CONFLICT, message));
         }
         if let Some(shown) = form.shown.filter(|_| action == Action::Retry)
-            && self.source.unfinished(&link.selector()?.with_dismissed(), None).await?.total > shown
+            && self.admin.summarize(&link.selector()?.with_dismissed(), None).await?.total > shown
         {
             let message = "More work is unfinished than the form showed. Check the job again.";
             return Err(Failure(StatusCode::CONFLICT, message.into()));
@@ -144,7 +144,7 @@ impl Dashboard {
             actor,
         };
         // In a task, so that a closed tab does not separate an action from its history entry.
-        let notice = tokio::spawn(self.source.perform(command))
+        let notice = tokio::spawn(command::perform(self.admin.clone(), command))
             .await
             .map_err(|error| Failure(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))??;
         Ok(Link { done: Some(notice), ..link.subject() })

@@ -17,7 +17,8 @@ use super::{
 use crate::{
     admin::{
         Health, HistoryOutcome, HistoryQuery, JobStatus, JobsPage, LeaseReport, Selector,
-        StatusQuery, bounded_history::BoundedHistory,
+        StatusQuery,
+        bounded_history::{BoundedHistory, DEPTH},
     },
     error::{Error, ErrorKind},
     model::lease::{LeaseName, MAX_NAME_BYTES},
@@ -87,7 +88,7 @@ impl Dashboard {
             }
             (None, _) if link.lists_leases() => self.leases(view).await?,
             (None, Some(job)) => pages::job::page(view, job, &self.job_facts(job, link).await?),
-            (None, None) => match self.source.jobs(&Selector::all()).await? {
+            (None, None) => match self.admin.jobs(&Selector::all()).await? {
                 jobs if jobs.jobs.iter().any(|it| it.job.is_some()) || jobs.paused.is_some() => {
                     pages::jobs::page(view, &jobs)
                 }
@@ -97,16 +98,16 @@ impl Dashboard {
     }
 
     async fn job_facts(&self, job: &str, link: &Link) -> Result<pages::job::Facts, Failure> {
-        let jobs = self.source.jobs(&Selector::all().job(job)).await?;
+        let jobs = self.admin.jobs(&Selector::all().job(job)).await?;
         let jobs = self.if_known(job, jobs).await?;
         let selector = link.selector()?;
         let mut failing = 0;
         if jobs.jobs.iter().any(|it| it.health <= Health::Failing && it.open_work > 0) {
-            failing = self.source.failing(&selector.clone().with_failing()).await?;
+            failing = self.admin.count_failing(&selector.clone().with_failing()).await?;
         }
         Ok(pages::job::Facts {
-            periods: self.source.periods(job).await?,
-            work: self.source.unfinished(&selector, known_total(link, &jobs)).await?,
+            periods: self.admin.recent_periods(job).await?,
+            work: self.admin.summarize(&selector, known_total(link, &jobs)).await?,
             failing,
             late: self.late_entries(job, &jobs).await?,
             lease_to_trigger: self.lease_to_trigger(&jobs).await?,
@@ -119,7 +120,7 @@ impl Dashboard {
         // Only a job with a schedule tracks its success.
         let summary = page.jobs.first().filter(|it| it.leases == 1 && it.tracks_success);
         let Some(job) = summary.and_then(|it| it.job.as_ref()) else { return Ok(None) };
-        let leases = self.source.status(&StatusQuery::new().job(job)).await?.leases;
+        let leases = self.admin.status(&StatusQuery::new().job(job)).await?.leases;
         let accepts =
             |lease: &LeaseReport| lease.jobs.iter().any(|it| it.job == *job && it.accepts_trigger);
         Ok(leases.into_iter().find(accepts).map(|lease| lease.name))
@@ -152,7 +153,7 @@ impl Dashboard {
     /// The schedules of a job on the first page of these leases.
     async fn schedules_on(&self, query: StatusQuery, job: &str) -> Result<Vec<JobStatus>, Error> {
         let query = query.job(job);
-        let leases = self.source.status(&query).await?.leases;
+        let leases = self.admin.status(&query).await?.leases;
         let entries = leases.into_iter().flat_map(|lease| lease.jobs);
         Ok(entries.filter(|it| it.job == job && it.schedule.is_some()).collect())
     }
@@ -166,15 +167,15 @@ impl Dashboard {
         let (counts, status) = match only {
             // The tiles count all leases, and this tab lists the paused ones of any health.
             Some(Health::Paused) => {
-                (self.source.counts(&query).await?, self.source.status(&query.paused()).await?)
+                (self.admin.counts(&query).await?, self.admin.status(&query.paused()).await?)
             }
-            Some(only) => self.source.counted_status(&query.health(&[only])).await?,
-            None => self.source.counted_status(&query).await?,
+            Some(only) => self.admin.counted_status(&query.health(&[only])).await?,
+            None => self.admin.counted_status(&query).await?,
         };
         let mut jobs = None;
         if !search.is_empty() && job.is_none() && after.is_none() {
             let matches = |job: &String| job.to_lowercase().contains(&search.to_lowercase());
-            let found = jobs.insert(self.source.jobs(&Selector::all().named_jobs()).await?);
+            let found = jobs.insert(self.admin.jobs(&Selector::all().named_jobs()).await?);
             found.jobs.retain(|it| it.job.as_ref().is_some_and(matches));
         }
         Ok(pages::leases::page(view, &counts, &status, jobs.as_ref()))
@@ -182,7 +183,7 @@ impl Dashboard {
 
     /// Rejects an unknown job. The page has no row for one that only the history knows.
     pub(super) async fn if_known(&self, job: &str, page: JobsPage) -> Result<JobsPage, Failure> {
-        if page.jobs.is_empty() && !self.source.may_know_job(job).await? {
+        if page.jobs.is_empty() && !self.admin.may_know_job(job, DEPTH).await? {
             let message = format!("There is no job {}. Check its name.", quoted(job, 100));
             return Err(Failure(StatusCode::NOT_FOUND, message));
         }
@@ -190,7 +191,7 @@ impl Dashboard {
     }
 
     pub(super) async fn report(&self, lease: &LeaseName) -> Result<LeaseReport, Failure> {
-        self.source.lease(lease).await?.ok_or_else(|| {
+        self.admin.lease(lease).await?.ok_or_else(|| {
             let name = quoted(lease.as_str(), MAX_NAME_BYTES);
             Failure(StatusCode::NOT_FOUND, format!("There is no lease {name}. Check its name."))
         })
@@ -211,7 +212,7 @@ impl Dashboard {
         if let Some(cursor) = &link.after {
             query = query.after(cursor);
         }
-        Ok(self.source.history(&query).await?)
+        Ok(self.admin.bounded_history(&query).await?)
     }
 }
 

@@ -4,16 +4,16 @@ use std::{fmt, sync::Arc};
 
 use axum::{Router, middleware::from_fn, routing::get};
 
-use crate::{admin::Admin, backend::Backend, compiled::Functions};
+use crate::admin::Admin;
 
 mod actions;
 mod assets;
+mod command;
 mod guards;
 mod handlers;
 mod link;
 mod metrics;
 mod pages;
-pub(crate) mod source;
 
 /// Builds the dashboard's router. It has no authentication: put yours in front of it.
 ///
@@ -28,16 +28,16 @@ pub(crate) mod source;
 #[derive(Clone)]
 #[must_use = "call `router()`"]
 pub struct Dashboard {
-    source: Arc<dyn source::Source>,
+    admin: Admin<()>,
     label: Option<Arc<str>>,
     has_actions: bool,
 }
 
 impl Dashboard {
     /// A read-only dashboard.
-    pub fn new<DB: Backend>(admin: Admin<DB>) -> Self {
+    pub fn new<DB>(admin: Admin<DB>) -> Self {
         let label = admin.label();
-        Self { label, source: DB::Compiled::dashboard_source(admin), has_actions: false }
+        Self { label, admin: admin.erased(), has_actions: false }
     }
 
     /// Lets every visitor pause, resume, retry, dismiss, cancel, trigger, rerun, revoke and retire.

@@ -1,110 +1,71 @@
 //! Configures and builds a fence.
 
-use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use sqlx::Pool;
 use tracing::Instrument;
 
-use super::Fence;
+use super::{Fence, config::Config, startup};
 use crate::{
-    backend::{Backend, Driver, Isolation, Options, Pooler, Probe, Tables},
-    compiled,
-    connection::{budget::Size, connector::OptionsSource},
-    error::{Error, ErrorKind},
-    limits::{DEFAULT_RESPONSE_TIMEOUT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
-    model::{lease::check_ttl, protect::Protect},
-    telemetry::Telemetry,
-    text::quoted,
+    backend::{Backend, Driver, Isolation, Options},
+    connection::{
+        budget::Size,
+        service_pool::{OptionsSource, ServicePool, TypedPool},
+    },
+    error::Error,
+    model::protect::Protect,
 };
-
-/// The allowed range of a retention.
-const MIN_RETENTION: Duration = Duration::from_secs(60);
-const MAX_RETENTION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[doc = page!("api/FenceBuilder")]
 #[must_use = "call `build().await`"]
 pub struct FenceBuilder<DB: Backend> {
-    pub(super) pool: Pool<DB>,
-    pub(super) holder: Option<String>,
-    pub(super) telemetry: Telemetry,
-    pub(super) schema: Option<String>,
-    pub(super) table_prefix: String,
-    pub(super) keeper_options: Option<OptionsSource<DB>>,
-    pub(super) default_ttl: Duration,
-    pub(super) isolation: Option<Isolation>,
-    pub(crate) migrate: Option<Migrate<DB>>,
-    pub(super) receipts: bool,
-    pub(super) done_kept: Option<Duration>,
-    pub(super) history: Option<Duration>,
-    pub(super) direct: Option<OptionsSource<DB>>,
-    pub(crate) job_connections: Size,
-    session_pooler: bool,
-    transaction_pooler: bool,
-    pub(super) response_timeout: Duration,
-    pub(super) protect: Vec<Protect>,
-    pub(super) unprotect: Vec<Protect>,
+    pool: Pool<DB>,
+    direct: Option<OptionsSource<DB>>,
+    keeper_options: Option<OptionsSource<DB>>,
+    pub(crate) config: Config,
 }
-
-type Migrate<DB> = for<'c> fn(
-    &'c mut <DB as sqlx::Database>::Connection,
-    &'c Tables,
-    bool,
-    bool,
-) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'c>>;
 
 impl<DB: Backend> FenceBuilder<DB> {
     pub(crate) fn new(pool: Pool<DB>) -> Self {
-        Self {
-            pool,
-            holder: None,
-            telemetry: Telemetry::default(),
-            schema: None,
-            table_prefix: String::new(),
-            keeper_options: None,
-            default_ttl: DEFAULT_TTL,
-            isolation: None,
-            migrate: None,
-            receipts: false,
-            done_kept: None,
-            history: None,
-            direct: None,
-            job_connections: Size::growing(DB::Protocol::ONE_WRITER),
-            session_pooler: false,
-            transaction_pooler: false,
-            response_timeout: DEFAULT_RESPONSE_TIMEOUT,
-            protect: Vec::new(),
-            unprotect: Vec::new(),
-        }
+        Self { pool, direct: None, keeper_options: None, config: Config::new(DB::Driver::DIALECT) }
+    }
+
+    /// The pool without its type. Fails if an option is invalid.
+    pub(crate) fn checked_pool(&self) -> Result<Arc<dyn ServicePool>, Error> {
+        let pool =
+            TypedPool::new(self.pool.clone(), self.direct.clone(), self.keeper_options.clone());
+        self.config.check(&pool)?;
+        Ok(Arc::new(pool))
     }
 
     /// The name of this process in the lease table: at most 255 bytes. Default: the program name,
     /// the process ID and the host name.
     pub fn holder(mut self, holder: impl Into<String>) -> Self {
-        self.holder = Some(holder.into());
+        self.config.holder = Some(holder.into());
         self
     }
 
     #[doc = page!("api/FenceBuilder.label")]
     pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.telemetry.label = Some(label.into().into());
+        self.config.telemetry.label = Some(label.into().into());
         self
     }
 
     #[doc = page!("api/FenceBuilder.schema")]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
-        self.schema = Some(schema.into());
+        self.config.schema = Some(schema.into());
         self
     }
 
     /// A prefix for the names of fence's tables and routines. Default: none.
     pub fn table_prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.table_prefix = prefix.into();
+        self.config.table_prefix = prefix.into();
         self
     }
 
     #[doc = page!("api/FenceBuilder.fenced_connections")]
     pub fn fenced_connections(mut self, most: usize) -> Self {
-        self.job_connections = Size::fixed(most);
+        self.config.job_connections = Size::fixed(most);
         self
     }
 
@@ -126,19 +87,19 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     #[doc = page!("api/FenceBuilder.session_pooler")]
     pub fn session_pooler(mut self) -> Self {
-        self.session_pooler = true;
+        self.config.session_pooler = true;
         self
     }
 
     #[doc = page!("api/FenceBuilder.transaction_pooler")]
     pub fn transaction_pooler(mut self) -> Self {
-        self.transaction_pooler = true;
+        self.config.transaction_pooler = true;
         self
     }
 
     #[doc = page!("api/FenceBuilder.response_timeout")]
     pub fn response_timeout(mut self, timeout: Duration) -> Self {
-        self.response_timeout = timeout;
+        self.config.response_timeout = timeout;
         self
     }
 
@@ -161,7 +122,7 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     /// The TTL of jobs that set none. Default: [`DEFAULT_TTL`].
     pub fn default_ttl(mut self, ttl: Duration) -> Self {
-        self.default_ttl = ttl;
+        self.config.default_ttl = ttl;
         self
     }
 
@@ -172,20 +133,20 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// Default: READ COMMITTED. If the pool's default is stricter, [`build`](Self::build) fails
     /// without this call. SQLite is always serializable.
     pub fn isolation(mut self, isolation: Isolation) -> Self {
-        self.isolation = Some(isolation);
+        self.config.isolation = Some(isolation);
         self
     }
 
     #[doc = page!("api/FenceBuilder.receipts")]
     pub fn receipts(mut self) -> Self {
-        self.receipts = true;
+        self.config.receipts = true;
         self
     }
 
     /// Minimum retention of new completion records of `once` jobs, by the database's clock. After
     /// it, the record is [pruned](Fence::prune), and the work can run again. Default: for ever.
     pub fn forget_done_after(mut self, time: Duration) -> Self {
-        self.done_kept = Some(time);
+        self.config.done_kept = Some(time);
         self
     }
 
@@ -193,20 +154,20 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// keeps each for `retention`: a minute to a hundred years. It adds no round trip. Default:
     /// off.
     pub fn history(mut self, retention: Duration) -> Self {
-        self.history = Some(retention);
+        self.config.history = Some(retention);
         self
     }
 
     /// Makes the database reject these writes outside a fenced transaction of their lease, on any
     /// connection. `.migrate()` installs the triggers, and `build` verifies them. See [`Protect`].
     pub fn protect(mut self, protection: Protect) -> Self {
-        self.protect.push(protection);
+        self.config.protect.push(protection);
         self
     }
 
     #[doc = page!("api/FenceBuilder.unprotect")]
     pub fn unprotect(mut self, protection: Protect) -> Self {
-        self.unprotect.push(protection);
+        self.config.unprotect.push(protection);
         self
     }
 
@@ -216,8 +177,7 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// # Errors
     /// As [`build`](Self::build), for an unknown table or column, or a different trigger.
     pub async fn protection_sql(self) -> Result<Vec<String>, Error> {
-        self.check()?;
-        compiled::protection_sql(self).await
+        startup::protection_sql(self.checked_pool()?, &self.config).await
     }
 
     /// Creates or [upgrades](crate::manual::upgrading) the tables in `build`. If they are current,
@@ -225,13 +185,8 @@ impl<DB: Backend> FenceBuilder<DB> {
     ///
     /// Needs the feature `migrate`.
     #[cfg(feature = "migrate")]
-    pub fn migrate(mut self) -> Self
-    where
-        DB::Connection: sqlx::migrate::Migrate,
-    {
-        self.migrate = Some(|conn, tables, create_schema, is_pooled| {
-            compiled::migrate::<DB>(conn, tables, create_schema, is_pooled)
-        });
+    pub fn migrate(mut self) -> Self {
+        self.config.migrate = true;
         self
     }
 
@@ -247,79 +202,17 @@ impl<DB: Backend> FenceBuilder<DB> {
 
     #[doc = page!("api/FenceBuilder.build")]
     pub async fn build(self) -> Result<Fence<DB>, Error> {
-        self.check()?;
-        let span = self.telemetry.fence_span();
-        let shared = compiled::start_fence(self).instrument(span).await?;
-        Ok(Fence { shared })
+        let pool = self.checked_pool()?;
+        let span = self.config.telemetry.fence_span();
+        let shared = startup::start(pool, self.config).instrument(span).await?;
+        Ok(Fence { shared, database: PhantomData })
     }
-
-    pub(super) fn pooler(&self) -> Pooler {
-        match (self.session_pooler, self.transaction_pooler) {
-            _ if !DB::Protocol::HAS_POOLERS => Pooler::None,
-            (_, true) => Pooler::Transaction,
-            (true, _) => Pooler::Session,
-            _ => Pooler::None,
-        }
-    }
-
-    pub(super) fn is_pooled(&self) -> bool {
-        self.pooler() == Pooler::Transaction
-    }
-
-    /// Rejects invalid options before connecting.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        let wrong = |message: &str| Err(Error::new(ErrorKind::Config, message));
-        check_ttl(self.default_ttl)?;
-        check_name("holder", self.holder.as_deref())?;
-        check_name("label", self.telemetry.label.as_deref())?;
-        if self.job_connections.shared == 0 {
-            return wrong("`fenced_connections` must be at least 1");
-        }
-        if self.done_kept.is_some_and(|time| time < MIN_RETENTION || time > MAX_RETENTION) {
-            return wrong(
-                "`forget_done_after` must be a minute to a hundred years; without it, work is done \
-                 for ever",
-            );
-        }
-        if self.history.is_some_and(|time| time < MIN_RETENTION || time > MAX_RETENTION) {
-            return wrong("the retention of `history` must be a minute to a hundred years");
-        }
-        if !(MIN_RESPONSE_TIMEOUT..=MAX_RESPONSE_TIMEOUT).contains(&self.response_timeout) {
-            return wrong("`response_timeout` must be between 100 ms and 60 s");
-        }
-        if self.transaction_pooler && (self.session_pooler || self.direct.is_some()) {
-            return wrong(
-                "`.transaction_pooler()` excludes `.session_pooler()` and `.direct(options)`: keep \
-                 one of them",
-            );
-        }
-        if self.transaction_pooler && !self.is_pooled() && !DB::Protocol::ONE_WRITER {
-            return wrong(
-                "`.transaction_pooler()` works only on PostgreSQL: bypass the proxy with \
-                 `.direct(options)`",
-            );
-        }
-        if self.pool.is_closed() {
-            return wrong("the pool is closed: build the fence over one that is open");
-        }
-        Tables::new(DB::Protocol::QUOTE, self.schema.as_deref(), &self.table_prefix).map(drop)
-    }
-}
-
-fn check_name(option: &str, name: Option<&str>) -> Result<(), Error> {
-    let Some(name) = name else { return Ok(()) };
-    if (1..=255).contains(&name.len()) && !name.chars().any(char::is_control) {
-        return Ok(());
-    }
-    let name = quoted(name, 255);
-    let message = format!("{option} {name} must have 1 to 255 bytes and no control characters");
-    Err(Error::new(ErrorKind::Config, message))
 }
 
 impl<DB: Backend> fmt::Debug for FenceBuilder<DB> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FenceBuilder")
-            .field("database", &DB::Protocol::NAME)
+            .field("database", &DB::Driver::DIALECT.name())
             .finish_non_exhaustive()
     }
 }

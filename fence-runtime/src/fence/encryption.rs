@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use crate::{
-    backend::{Backend, Driver, Purpose, Sessions, hidden_sqlx},
+    backend::{Purpose, hidden_sqlx},
     connection::connector::Connector,
     error::{Error, ErrorKind},
 };
@@ -19,21 +19,22 @@ const HAS_OTHER_DRIVER: bool = cfg!(any(
 ));
 
 /// Fails if a connection would cross the network unencrypted, although no option asks for that.
-pub(super) fn check<DB: Backend>(connector: &Connector<DB>) -> Result<(), Error> {
+pub(super) fn check(connector: &Connector) -> Result<(), Error> {
+    let dialect = connector.dialect();
     if !HAS_OTHER_DRIVER || hidden_sqlx::has_tls() {
         return Ok(());
     }
     for purpose in [Purpose::Setup, Purpose::Renewal] {
-        let options = connector.options(purpose);
-        if let Some(tls) = DB::Protocol::optional_tls(&options)
+        let endpoint = connector.pool.endpoint(purpose);
+        if let Some(tls) = endpoint.optional_tls()
             && !is_local(tls.host)
         {
             let message = format!(
                 "fence's own connections to {} ({}) would be unencrypted, because sqlx 0.9 does \
                  not share the TLS features of your driver. Enable one on sqlx 0.9, such as \
                  `tls-rustls`, or add `{}` to the URL if the network is trusted",
-                DB::Protocol::NAME,
-                DB::Protocol::address(&options),
+                dialect.name(),
+                endpoint.address(),
                 tls.turn_off
             );
             return Err(Error::new(ErrorKind::Config, message));

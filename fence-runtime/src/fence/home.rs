@@ -7,7 +7,7 @@ use tracing::warn;
 
 use crate::{
     backend::{
-        Backend, Driver, Pooler, Probe, Purpose, Tables,
+        Conn, Dialect, Pooler, Purpose, Tables,
         probe::{Place, is_used, mark_home},
     },
     connection::connector::{Connector, close},
@@ -16,38 +16,42 @@ use crate::{
 };
 
 /// Where the tables are.
-pub(super) struct Home<DB: Backend> {
+pub(super) struct Home {
     pub(super) tables: Tables,
     /// A connection without the `after_connect` hook, if the tables belong to its role.
-    pub(super) owner: Option<DB::Connection>,
+    pub(super) owner: Option<Box<Conn>>,
 }
 
 /// `conn` has run the pool's `after_connect` hook.
-pub(super) async fn find<DB: Backend>(
-    connector: &Connector<DB>,
-    conn: &mut DB::Connection,
+pub(super) async fn find(
+    connector: &Connector,
+    conn: &mut Conn,
     schema: Option<&str>,
     prefix: &str,
     migrates: bool,
-) -> Result<Home<DB>, Error> {
-    if let Some(tables) = DB::Protocol::only_place(conn, schema, prefix).await? {
+) -> Result<Home, Error> {
+    let dialect = conn.dialect();
+    if let Some(tables) = dialect.only_place(conn, schema, prefix).await? {
         return Ok(Home { tables, owner: None });
     }
     let is_pooled = connector.pooler == Some(Pooler::Transaction);
-    let path = DB::Protocol::places(conn, is_pooled, schema, prefix).await.map_err(failed::<DB>)?;
+    let path =
+        dialect.places(conn, is_pooled, schema, prefix).await.map_err(|it| failed(dialect, it))?;
     if let Some(place) = path.first().filter(|place| place.is_marked && place.has_leases)
-        && (schema.is_some() || used::<DB>(conn, place, prefix).await.unwrap_or(false))
+        && (schema.is_some() || used(conn, place, prefix).await.unwrap_or(false))
     {
-        return Ok(Home { tables: tables::<DB>(place, prefix)?, owner: None });
+        return Ok(Home { tables: tables(dialect, place, prefix)?, owner: None });
     }
     let plain = connector.retry(|timeout| connector.connect_plain(Purpose::Setup, timeout)).await;
-    let mut plain = plain.map_err(|error| failed::<DB>(error.into()))?;
-    let plain_path =
-        DB::Protocol::places(&mut plain, is_pooled, None, prefix).await.map_err(failed::<DB>)?;
+    let mut plain = plain.map_err(|error| failed(dialect, error.into()))?;
+    let plain_path = dialect
+        .places(&mut *plain, is_pooled, None, prefix)
+        .await
+        .map_err(|it| failed(dialect, it))?;
     let is_moved = schema.is_none() && current(&path) != current(&plain_path);
     let place = match plain_path.iter().find(|place| place.has_leases) {
         Some(old) if is_moved && !old.is_marked && current(&path) != Some(&old.schema) => {
-            old_or_new::<DB>((&mut plain, old), (conn, path.first()), prefix).await?
+            old_or_new((&mut *plain, old), (conn, path.first()), prefix).await?
         }
         other => {
             let place = first_on(&path)?;
@@ -65,13 +69,13 @@ pub(super) async fn find<DB: Backend>(
             place
         }
     };
-    let tables = tables::<DB>(place, prefix)?;
+    let tables = tables(dialect, place, prefix)?;
     let mut is_marked = place.is_marked;
     if migrates && !place.has_leases {
         // If the hook's role may not create tables, the login role does.
-        mark_home::<DB::Protocol>(conn, &tables, schema.is_some()).await;
-        let now = DB::Protocol::places(conn, is_pooled, Some(&place.schema), prefix).await;
-        is_marked = now.map_err(failed::<DB>)?.iter().any(|place| place.is_marked);
+        mark_home(conn, &tables, schema.is_some()).await;
+        let now = dialect.places(conn, is_pooled, Some(&place.schema), prefix).await;
+        is_marked = now.map_err(|it| failed(dialect, it))?.iter().any(|place| place.is_marked);
     }
     if migrates && !is_marked && !plain_path.is_empty() {
         return Ok(Home { tables, owner: Some(plain) });
@@ -106,17 +110,17 @@ fn first_on(path: &[Place]) -> Result<&Place, Error> {
 }
 
 /// Chooses between tables that were placed without the hook and the schema that the hook selects.
-async fn old_or_new<'p, DB: Backend>(
-    (plain, old): (&mut DB::Connection, &'p Place),
-    (conn, new): (&mut DB::Connection, Option<&'p Place>),
+async fn old_or_new<'p>(
+    (plain, old): (&mut Conn, &'p Place),
+    (conn, new): (&mut Conn, Option<&'p Place>),
     prefix: &str,
 ) -> Result<&'p Place, Error> {
     let is_new_used = match new {
-        Some(new) => new.has_leases && used::<DB>(conn, new, prefix).await?,
+        Some(new) => new.has_leases && used(conn, new, prefix).await?,
         None => false,
     };
     if let Some(new) = new.filter(|new| new.is_marked || is_new_used)
-        && !used::<DB>(plain, old, prefix).await?
+        && !used(plain, old, prefix).await?
     {
         return Ok(new);
     }
@@ -140,22 +144,19 @@ async fn old_or_new<'p, DB: Backend>(
     Ok(old)
 }
 
-async fn used<DB: Backend>(
-    conn: &mut DB::Connection,
-    place: &Place,
-    prefix: &str,
-) -> Result<bool, Error> {
-    is_used::<DB::Protocol>(conn, &tables::<DB>(place, prefix)?).await.map_err(failed::<DB>)
+async fn used(conn: &mut Conn, place: &Place, prefix: &str) -> Result<bool, Error> {
+    let dialect = conn.dialect();
+    is_used(conn, &tables(dialect, place, prefix)?).await.map_err(|it| failed(dialect, it))
 }
 
 fn current(path: &[Place]) -> Option<&String> {
     path.first().map(|place| &place.schema)
 }
 
-fn tables<DB: Backend>(place: &Place, prefix: &str) -> Result<Tables, Error> {
-    Tables::new(DB::Protocol::QUOTE, Some(&place.schema), prefix)
+fn tables(dialect: Dialect, place: &Place, prefix: &str) -> Result<Tables, Error> {
+    Tables::new(dialect, Some(&place.schema), prefix)
 }
 
-fn failed<DB: Backend>(error: sqlx::Error) -> Error {
-    database_error::<DB>("could not locate the lease table", error)
+fn failed(dialect: Dialect, error: sqlx::Error) -> Error {
+    database_error(dialect, "could not locate the lease table", error)
 }

@@ -8,7 +8,7 @@ use tracing::debug;
 
 use crate::{
     backend::{
-        Backend, Tables,
+        Tables,
         handover::{self, Progress},
     },
     connection::pool::Connections,
@@ -22,8 +22,8 @@ use crate::{
 const LOCK_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Imports all remaining batches.
-pub(super) async fn finish<DB: Backend>(
-    connections: &Arc<Connections<DB>>,
+pub(super) async fn finish(
+    connections: &Arc<Connections>,
     tables: &Arc<Tables>,
     mut progress: Progress,
 ) -> Result<(), Error> {
@@ -44,7 +44,7 @@ pub(super) async fn finish<DB: Backend>(
                     debug!(target: TARGET, %error, "a failed batch is already stored");
                     later
                 }
-                None if is_contention::<DB>(&error)
+                None if is_contention(tables.dialect, &error)
                     && advanced_at.elapsed() < LOCK_RETRY_TIMEOUT =>
                 {
                     debug!(target: TARGET, %error, "the import could not get a lock; retrying");
@@ -59,8 +59,8 @@ pub(super) async fn finish<DB: Backend>(
 }
 
 /// The stored progress, if it can be read and has advanced from `known`.
-async fn progress_beyond<DB: Backend>(
-    connections: &Arc<Connections<DB>>,
+async fn progress_beyond(
+    connections: &Arc<Connections>,
     tables: &Arc<Tables>,
     known: &Progress,
 ) -> Option<Progress> {

@@ -3,12 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use sqlx::Executor;
 use tracing::warn;
 
 use super::startup::not_checked;
 use crate::{
-    backend::{Backend, Driver, Migrations, Pooler, Probe, Purpose, probe::StatementName},
+    backend::{Conn, Pooler, Purpose, probe::StatementName},
     connection::{
         connector::Connector,
         pool::{Connections, User},
@@ -20,30 +19,31 @@ use crate::{
 
 /// Rejects a pooler in transaction mode. Uses no job connection, whose settings would reach the
 /// pooler's other clients.
-pub(super) async fn reject<DB: Backend>(
-    connections: &Arc<Connections<DB>>,
-    conn: &mut DB::Connection,
+pub(super) async fn reject(
+    connections: &Arc<Connections>,
+    conn: &mut Conn,
     timeout: Duration,
 ) -> Result<(), Error> {
+    let dialect = conn.dialect();
     let wrong = |cause: &str| {
         let fix = "Give fence the server's address with `.direct(options)`, or add \
                    `.transaction_pooler()` if only the pooler is reachable";
         Err(Error::new(ErrorKind::Config, format!("{cause}. {fix}")))
     };
     let transaction_mode = "the connections go through a pooler in transaction mode";
-    let name = with_timeout(timeout, statement_name::<DB>(conn)).await;
-    if name.flatten().map_err(not_checked::<DB>)? == StatementName::OfPgBouncer {
+    let name = with_timeout(timeout, statement_name(conn)).await;
+    if name.flatten().map_err(|it| not_checked(dialect, it))? == StatementName::OfPgBouncer {
         return wrong(transaction_mode);
     }
     // With `.session_pooler()`, fence makes its sessions read-only, so it needs proof that no other
     // client gets them. Otherwise it uses start-up options, which a pooler does not pass on.
     if connections.connector.pooler == Some(Pooler::Session) {
-        let options = connections.connector.options(Purpose::Setup);
-        let proof = DB::Protocol::keeps_session(options, conn, NOTIFICATION_TIMEOUT);
+        let endpoint = connections.connector.pool.endpoint(Purpose::Setup);
+        let proof = endpoint.keeps_session(conn, NOTIFICATION_TIMEOUT);
         if !with_timeout(timeout + NOTIFICATION_TIMEOUT, proof)
             .await
             .flatten()
-            .map_err(not_checked::<DB>)?
+            .map_err(|it| not_checked(dialect, it))?
         {
             return wrong(
                 "the pooler did not deliver a notification to an idle connection, so it seems to \
@@ -57,17 +57,18 @@ pub(super) async fn reject<DB: Backend>(
     }
 }
 
-async fn statement_name<DB: Backend>(conn: &mut DB::Connection) -> sqlx::Result<StatementName> {
-    DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED).await?;
-    let name = DB::Protocol::statement_name(conn).await?;
-    DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await.map(|_| name)
+async fn statement_name(conn: &mut Conn) -> sqlx::Result<StatementName> {
+    let dialect = conn.dialect();
+    conn.execute(dialect.begin_pinned()).await?;
+    let name = dialect.statement_name(conn).await?;
+    conn.execute(dialect.rollback_step()).await.map(|()| name)
 }
 
 /// Checks the pooler and the pool's hooks. No check depends on a session, so they also pass without
 /// a pooler.
-pub(super) async fn check<DB: Backend>(
-    connections: &Arc<Connections<DB>>,
-    conn: &mut DB::Connection,
+pub(super) async fn check(
+    connections: &Arc<Connections>,
+    conn: &mut Conn,
     has_schema: bool,
     timeout: Duration,
 ) -> Result<(), Error> {
@@ -76,7 +77,7 @@ pub(super) async fn check<DB: Backend>(
         Err(error) if error.to_string().contains("statement pooling") => {
             return wrong("the pooler runs in statement mode: set `pool_mode = transaction`");
         }
-        found => found.map_err(not_checked::<DB>)?,
+        found => found.map_err(|it| not_checked(conn.dialect(), it))?,
     };
     if let Some((hook, command)) = found.hook {
         return wrong(&format!(
@@ -119,58 +120,56 @@ struct Findings {
 }
 
 /// The open transaction keeps the hooks on another server session, where their SQL stays visible.
-async fn inspect<DB: Backend>(
-    connector: &Connector<DB>,
-    conn: &mut DB::Connection,
-) -> sqlx::Result<Findings> {
-    DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED).await?;
-    let settings = DB::Protocol::changed_settings(conn).await?;
+async fn inspect(connector: &Connector, conn: &mut Conn) -> sqlx::Result<Findings> {
+    let dialect = conn.dialect();
+    conn.execute(dialect.begin_pinned()).await?;
+    let settings = dialect.changed_settings(conn).await?;
     let hook = session_hook(connector, conn).boxed().await?;
-    let sees_names = DB::Protocol::statement_name(conn).await? == StatementName::OfSqlx;
-    DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await?;
+    let sees_names = dialect.statement_name(conn).await? == StatementName::OfSqlx;
+    conn.execute(dialect.rollback_step()).await?;
     Ok(Findings { hook, settings, sees_names })
 }
 
 /// Runs each hook once. A hook that fails, or gets no server connection in time, is not checked.
-async fn session_hook<DB: Backend>(
-    connector: &Connector<DB>,
-    conn: &mut DB::Connection,
+async fn session_hook(
+    connector: &Connector,
+    conn: &mut Conn,
 ) -> sqlx::Result<Option<(&'static str, String)>> {
+    let dialect = conn.dialect();
     let id = fastrand::u64(..);
     let Ok(mut hooked) = connector.connect(Purpose::Hooks(id), POOLER_PROBE_TIMEOUT).boxed().await
     else {
         return Ok(None);
     };
-    let found = DB::Protocol::session_command(conn, Some(&mut hooked), id).await?;
+    let found = dialect.session_command(conn, Some(hooked.conn()), id).await?;
     let mut found = found.map(|it| ("after_connect", it));
     if found.is_none() {
         hooked.release(POOLER_PROBE_TIMEOUT);
         hooked.released().await;
-        found =
-            DB::Protocol::session_command(conn, None, id).await?.map(|it| ("after_release", it));
+        found = dialect.session_command(conn, None, id).await?.map(|it| ("after_release", it));
     }
     if found.is_none() {
-        let acquired = async { hooked.acquire(connector.options(Purpose::Hooks(id))).await };
+        let acquired = hooked.acquire(&*connector.pool, Purpose::Hooks(id));
         let _ = with_timeout(POOLER_PROBE_TIMEOUT, acquired).await;
-        found =
-            DB::Protocol::session_command(conn, None, id).await?.map(|it| ("before_acquire", it));
+        found = dialect.session_command(conn, None, id).await?.map(|it| ("before_acquire", it));
     }
     let _ = with_timeout(POOLER_PROBE_TIMEOUT, hooked.close()).await;
     Ok(found)
 }
 
-async fn shares_sessions<DB: Backend>(
-    connections: &Arc<Connections<DB>>,
-    other: &mut DB::Connection,
+async fn shares_sessions(
+    connections: &Arc<Connections>,
+    other: &mut Conn,
     may_pin: bool,
     timeout: Duration,
 ) -> Result<bool, Error> {
-    let mut conn = connections.take(User::LeaseQuery).await.map_err(not_checked::<DB>)?;
-    let first = DB::Protocol::client(&mut conn);
-    let second = DB::Protocol::client(other);
+    let dialect = connections.dialect();
+    let mut conn =
+        connections.take(User::LeaseQuery).await.map_err(|it| not_checked(dialect, it))?;
+
     let is_shared =
-        with_timeout(timeout, DB::Protocol::shares_sessions(first, second, may_pin)).await;
-    let is_shared = is_shared.flatten().map_err(not_checked::<DB>)?;
+        with_timeout(timeout, dialect.shares_sessions(conn.conn(), other, may_pin)).await;
+    let is_shared = is_shared.flatten().map_err(|it| not_checked(dialect, it))?;
     conn.close().await;
     Ok(is_shared)
 }

@@ -2,14 +2,12 @@
 
 use std::{fmt, pin::pin, sync::Weak, time::Duration};
 
-use futures_util::future::{Either, join, join_all, join3, select};
+use futures_util::future::{BoxFuture, Either, join, join_all, join3, select};
 use sqlx::pool::CloseEvent;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::{
-    backend::Backend,
-    fence::Fence,
     keeper::held_lease::HeldLease,
     limits::DISCONNECT_TIMEOUT,
     model::lease::{FenceToken, LeaseName},
@@ -23,9 +21,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::shutdown";
 
-impl<DB: Backend> Fence<DB> {
-    pub(crate) async fn shutdown_inner(&self, grace_period: Duration) -> Vec<Unfinished> {
-        let shared = &self.shared;
+/// See [`Fence::shutdown`](crate::Fence::shutdown).
+pub(super) fn shut_down(shared: &Shared, grace_period: Duration) -> BoxFuture<'_, Vec<Unfinished>> {
+    Box::pin(async move {
         info!(target: TARGET, grace = ?grace_period, "shutting down");
         shared.stopping.begin(grace_period);
         let given_up = async {
@@ -61,12 +59,12 @@ impl<DB: Backend> Fence<DB> {
         let hooks = timeout(DISCONNECT_TIMEOUT, join_all(hooks.iter().map(|hook| hook.idle())));
         let _ = join3(tasks, shared.keeper.disconnect(have_runs_ended), hooks).await;
         unfinished
-    }
+    })
 }
 
 /// Closes the fence's connections once its pool is `closed` and the last run has ended, so that a
 /// test's database can be dropped without a shutdown.
-pub(super) async fn disconnect_with_pool<DB: Backend>(fence: Weak<Shared<DB>>, closed: CloseEvent) {
+pub(super) async fn disconnect_with_pool(fence: Weak<Shared>, closed: CloseEvent) {
     closed.await;
     let Some(shared) = fence.upgrade() else { return };
     shared.runs_ended().await;
@@ -75,7 +73,7 @@ pub(super) async fn disconnect_with_pool<DB: Backend>(fence: Weak<Shared<DB>>, c
     join(shared.connections.close_idle(), shared.keeper.disconnect(false)).await;
 }
 
-/// A job that did not end within the grace period of a [shutdown](Fence::shutdown).
+/// A job that did not end within the grace period of a [shutdown](crate::Fence::shutdown).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Unfinished {

@@ -6,10 +6,7 @@ use futures_util::FutureExt;
 
 use super::{builder::FenceBuilder, startup::Startup};
 use crate::{
-    backend::{
-        Backend, Errors, Migrations, Tables,
-        removal::{self, Installation, Removal},
-    },
+    backend::{Backend, Conn, Dialect, Tables, removal::Installation},
     connection::{connector::close, timeout::with_timeout},
     error::{Error, ErrorKind},
     limits::MIGRATION_TIMEOUT,
@@ -36,13 +33,13 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// Only for the `fence` command. It changes nothing.
     #[doc(hidden)]
     pub async fn plan_uninstall(&self) -> Result<Uninstall, Error> {
-        self.check()?;
-        let mut startup = Startup::connect(self).boxed().await?;
-        let tables = startup.find_tables(self).boxed().await?;
-        let planned = with_timeout(MIGRATION_TIMEOUT, plan::<DB>(&mut startup.conn, &tables)).await;
+        let mut startup = Startup::connect(self.checked_pool()?, &self.config).boxed().await?;
+        let tables = startup.find_tables(&self.config).boxed().await?;
+        let planned = with_timeout(MIGRATION_TIMEOUT, plan(&mut *startup.conn, &tables)).await;
         close(startup.conn).await;
         planned.flatten().map_err(|error| {
-            let fix = if DB::Protocol::is_denied(&error) { "; connect as their owner" } else { "" };
+            let fix =
+                if self.config.dialect.is_denied(&error) { "; connect as their owner" } else { "" };
             Error::database(format!("could not read fence's tables{fix}"), error)
         })?
     }
@@ -50,33 +47,32 @@ impl<DB: Backend> FenceBuilder<DB> {
     /// Only for the `fence` command. It runs the plan's SQL.
     #[doc(hidden)]
     pub async fn uninstall(&self, plan: &Uninstall) -> Result<(), Error> {
-        let Startup { mut conn, .. } = Startup::connect(self).boxed().await?;
+        let dialect = self.config.dialect;
+        let Startup { mut conn, .. } =
+            Startup::connect(self.checked_pool()?, &self.config).boxed().await?;
         let run = async {
-            let (first, last) = DB::Protocol::AROUND_REMOVAL;
+            let (first, last) = dialect.around_removal();
             let steps = plan.sql.iter().map(String::as_str);
             for sql in [first].into_iter().chain(steps).chain(last) {
-                removal::execute::<DB::Protocol>(&mut conn, sql).await?;
+                conn.execute(sql).await?;
             }
             Ok(())
         };
         let removed = with_timeout(MIGRATION_TIMEOUT, run).await.flatten();
         close(conn).await;
-        removed.map_err(explain::<DB>)
+        removed.map_err(|it| explain(dialect, it))
     }
 }
 
-async fn plan<DB: Backend>(
-    conn: &mut DB::Connection,
-    tables: &Tables,
-) -> sqlx::Result<Result<Uninstall, Error>> {
-    if let Some(grant) = DB::Protocol::missing_grant(conn, tables).await? {
+async fn plan(conn: &mut Conn, tables: &Tables) -> sqlx::Result<Result<Uninstall, Error>> {
+    if let Some(grant) = tables.dialect.missing_grant(conn, tables).await? {
         let message = format!(
             "this user may not see or drop all of fence's objects: connect as the owner of the \
              database, or have it run: {grant}"
         );
         return Ok(Err(Error::new(ErrorKind::Schema, message)));
     }
-    let found = Installation::read::<DB::Protocol>(conn, tables).await?;
+    let found = Installation::read(conn, tables).await?;
     if found.is_newer {
         let message = "a later release of fence has migrated these tables, and this one would \
                        leave its objects behind: use the command of that release";
@@ -92,7 +88,7 @@ async fn plan<DB: Backend>(
         "" => it.table.clone(),
         schema => format!("{schema}.{}", it.table),
     });
-    let steps = DB::Protocol::removal(tables, Some(&found.triggers));
+    let steps = tables.dialect.removal(tables, Some(&found.triggers));
     Ok(Ok(Uninstall {
         lease_table: tables.leases(),
         is_installed: found.objects + found.triggers.len() > 0,
@@ -103,15 +99,15 @@ async fn plan<DB: Backend>(
     }))
 }
 
-fn explain<DB: Backend>(error: sqlx::Error) -> Error {
-    let is_refusal = error.as_database_error().is_some() && !DB::Protocol::is_disconnect(&error);
-    let (_, commit) = DB::Protocol::AROUND_REMOVAL;
+fn explain(dialect: Dialect, error: sqlx::Error) -> Error {
+    let is_refusal = error.as_database_error().is_some() && !dialect.is_disconnect(&error);
+    let (_, commit) = dialect.around_removal();
     let state = match commit {
         _ if !is_refusal => "it is unknown how much of fence was removed",
         Some(_) => "nothing was removed",
         None => "fence may be partly removed, so that no job can start",
     };
-    let cause = if DB::Protocol::is_contention(&error) {
+    let cause = if dialect.is_contention(&error) {
         "another transaction kept a table locked".to_owned()
     } else {
         excerpt(&error, 1000)

@@ -8,8 +8,8 @@ use tracing::warn;
 use super::TARGET;
 use crate::{
     backend::{
-        Backend, LeaseRow, Tables,
-        markers::{Markers, Round, RoundResult, Session, drain_round},
+        LeaseRow, Tables,
+        markers::{Round, RoundResult, Session, drain_round},
     },
     connection::pool::Connections,
     error::{Error, ErrorKind},
@@ -27,8 +27,8 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_DELAY: Duration = Duration::from_millis(2);
 const LONGEST_DELAY: Duration = Duration::from_millis(200);
 
-pub(crate) struct Drain<'a, DB: Backend> {
-    pub(crate) connections: &'a Arc<Connections<DB>>,
+pub(crate) struct Drain<'a> {
+    pub(crate) connections: &'a Arc<Connections>,
     pub(crate) tables: &'a Arc<Tables>,
     pub(crate) timer: Timer<'a>,
     pub(crate) lease: &'a LeaseName,
@@ -66,7 +66,7 @@ impl Progress {
     }
 }
 
-impl<DB: Backend> Drain<'_, DB> {
+impl Drain<'_> {
     /// Sends rounds until no session is left. The timeout starts after the first one, so that a
     /// slow query, as in a full pooler, does not fail the drain of a lease that has no sessions.
     pub(crate) async fn run(self, timeout: Duration) -> Result<Drained, Error> {
@@ -168,7 +168,7 @@ impl<DB: Backend> Drain<'_, DB> {
 
     fn not_ended(&self, remaining: &[Session], timeout: Duration) -> Error {
         let denied = list(remaining.iter().filter(|it| it.is_denied).map(|it| it.id));
-        let cause = if let Some(sql) = DB::Protocol::MARKER_SQL
+        let cause = if let Some(sql) = self.tables.dialect.marker_sql()
             && !denied.is_empty()
         {
             format!(

@@ -15,7 +15,7 @@ use super::{
     sqlx::{self, Connection, Database, Pool, pool::PoolOptions},
 };
 use crate::{
-    backend::{Backend, Client},
+    backend::Client,
     connection::timeout::with_timeout,
     fenced_pool::session::Sessions,
     limits::{DISCONNECT_TIMEOUT, LONGEST_GRACE_PERIOD},
@@ -70,9 +70,9 @@ pub(super) async fn connect<S: Source>(source: &S) -> sqlx::Result<Conn<S>> {
 
 /// The pool's `after_connect` hook. sqlx cannot chain hooks, so this replaces the new connection by
 /// one that has run the service's. After an error, sqlx closes the connection.
-pub(super) async fn open_session<S: Source, DB: Backend>(
+pub(super) async fn open_session<S: Source>(
     source: S,
-    sessions: Arc<Sessions<DB>>,
+    sessions: Arc<Sessions>,
     conn: &mut Conn<S>,
 ) -> sqlx::Result<()> {
     // A pool whose handle the run has given up does not notice the close while it connects.

@@ -17,11 +17,7 @@ pub(crate) mod tasks;
 use std::time::Duration;
 
 use crate::{
-    backend::{
-        Backend, Driver, Pooler,
-        distribution::Topology,
-        markers::{MarkerSql, Markers},
-    },
+    backend::{Pooler, distribution::Topology, markers::MarkerSql},
     error::{Error, ErrorKind},
     state::shared::Shared,
 };
@@ -31,15 +27,16 @@ const TARGET: &str = "fence_runtime::fenced_pool";
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The database's SQL for markers, or why this fence cannot have a fenced pool.
-pub(crate) fn supported<DB: Backend>(shared: &Shared<DB>) -> Result<MarkerSql, Error> {
+pub(crate) fn supported(shared: &Shared) -> Result<MarkerSql, Error> {
+    let dialect = shared.dialect();
     let refuse = |why: &str| {
         Err(Error::new(ErrorKind::Config, format!("`fenced_pool = true` does not work {why}")))
     };
-    let Some(sql) = DB::Protocol::MARKER_SQL else {
+    let Some(sql) = dialect.marker_sql() else {
         return refuse(&format!(
             "on {}, where a successor cannot end another process's connection. Remove the option, \
              and write in `ctx.transaction` or `ctx.complete`",
-            DB::Protocol::NAME
+            dialect.name()
         ));
     };
     if shared.tables.topology != Topology::OneServer {

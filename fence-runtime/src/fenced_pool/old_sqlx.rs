@@ -37,14 +37,14 @@ mod probe;
 pub trait Sqlx08Pool<DB: Backend>: Sized {
     /// Its implementations are not generic, so this crate compiles the pool and a user's does not.
     #[doc(hidden)]
-    fn get<'a>(run: RunParts<'a, DB>, db: &'a Fenced<Self>) -> BoxFuture<'a, Result<Self, Error>>;
+    fn get<'a>(run: RunParts<'a>, db: &'a Fenced<Self>) -> BoxFuture<'a, Result<Self, Error>>;
 }
 
 /// The parts of a job's context that its pools need.
-pub struct RunParts<'a, DB: Backend> {
-    pub(crate) shared: &'a Arc<Shared<DB>>,
+pub struct RunParts<'a> {
+    pub(crate) shared: &'a Arc<Shared>,
     pub(crate) run: &'a Arc<Run>,
-    pub(crate) slot: &'a PoolSlot<DB>,
+    pub(crate) slot: &'a PoolSlot,
 }
 
 macro_rules! sqlx08_pool {
@@ -53,7 +53,7 @@ macro_rules! sqlx08_pool {
         impl Sqlx08Pool<::sqlx::$database> for Pool<sqlx08::$database> {
             #[inline(never)]
             fn get<'a>(
-                run: RunParts<'a, ::sqlx::$database>,
+                run: RunParts<'a>,
                 db: &'a Fenced<Self>,
             ) -> BoxFuture<'a, Result<Self, Error>> {
                 get(run, db).boxed()
@@ -66,8 +66,8 @@ sqlx08_pool!("sqlx08", Postgres);
 sqlx08_pool!("sqlx08-mysql", MySql);
 
 /// See [`FenceCtx::fenced_pool_from`](crate::FenceCtx::fenced_pool_from).
-async fn get<DB: Backend, D: OldDatabase>(
-    RunParts { shared, run, slot }: RunParts<'_, DB>,
+async fn get<D: OldDatabase>(
+    RunParts { shared, run, slot }: RunParts<'_>,
     db: &Fenced<Pool<D>>,
 ) -> Result<Pool<D>, Error> {
     let open = |sessions| {

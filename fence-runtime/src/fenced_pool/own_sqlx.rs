@@ -1,6 +1,6 @@
 //! The fenced pool for sqlx 0.9, which is made from the fence's own pool.
 
-use std::sync::Arc;
+use std::{marker::PhantomData, sync::Arc};
 
 use futures_util::FutureExt;
 use sqlx::{self, Pool, pool::PoolOptions};
@@ -8,7 +8,7 @@ use sqlx::{self, Pool, pool::PoolOptions};
 use self::login::Source;
 use super::slot::{PoolSlot, SourceId, get_or_open};
 use crate::{
-    backend::{Backend, Client, Driver, Options, Purpose, hidden_sqlx, markers::Markers},
+    backend::{Backend, Client, Connecting, Driver, Options, Purpose, hidden_sqlx},
     error::Error,
     state::{active_run::Run, shared::Shared},
 };
@@ -20,32 +20,42 @@ mod pool;
 
 /// See [`FenceCtx::fenced_pool`](crate::FenceCtx::fenced_pool).
 pub(crate) async fn get<DB: Backend>(
-    shared: &Arc<Shared<DB>>,
+    shared: &Arc<Shared>,
     run: &Arc<Run>,
-    slot: &PoolSlot<DB>,
+    slot: &PoolSlot,
 ) -> Result<Pool<DB>, Error> {
-    let open = |sessions| pool::open(shared.clone(), sessions).boxed();
+    let open =
+        |sessions| pool::open(FencesPool::<DB>(shared.clone(), PhantomData), sessions).boxed();
     get_or_open(shared, run, slot, SourceId::Fence, open).await
 }
 
-impl<DB: Backend> Source for Arc<Shared<DB>> {
+/// The pool from which the fence was built.
+struct FencesPool<DB>(Arc<Shared>, PhantomData<fn() -> DB>);
+
+impl<DB> Clone for FencesPool<DB> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone(), PhantomData)
+    }
+}
+
+impl<DB: Backend> Source for FencesPool<DB> {
     type Db = DB;
     const REPLACE: &'static str = "Build the fence from";
 
     fn pool_options(&self) -> &PoolOptions<DB> {
-        self.pool.options()
+        self.0.pool.typed::<DB>().pool.options()
     }
 
     fn connect_options(&self) -> Options<DB> {
-        self.connections.connector.options(Purpose::FencedPool)
+        self.0.pool.typed::<DB>().options(Purpose::FencedPool)
     }
 
     fn with_database(options: Options<DB>, name: &str) -> Options<DB> {
-        DB::Protocol::with_database(options, name)
+        DB::Driver::with_database(options, name)
     }
 
     fn client(conn: &mut DB::Connection) -> &mut dyn Client {
-        DB::Protocol::client(conn)
+        DB::Driver::conn(conn)
     }
 }
 

@@ -8,30 +8,30 @@ use std::sync::{
 use super::run::read_loss;
 use crate::{
     backend::{
-        Backend, Client,
+        Client,
         markers::{self, MarkerSql},
     },
     error::ErrorKind,
     state::{active_run::Run, shared::Shared},
 };
 
-pub(super) struct Sessions<DB: Backend> {
-    pub(super) shared: Arc<Shared<DB>>,
+pub(super) struct Sessions {
+    pub(super) shared: Arc<Shared>,
     pub(super) run: Arc<Run>,
     pub(super) sql: MarkerSql,
     /// The pool is closed, so a rejected session no longer means that the lease was lost.
     pub(super) is_closed: AtomicBool,
 }
 
-impl<DB: Backend> Sessions<DB> {
-    pub(super) fn new(shared: &Arc<Shared<DB>>, run: &Arc<Run>, sql: MarkerSql) -> Self {
+impl Sessions {
+    pub(super) fn new(shared: &Arc<Shared>, run: &Arc<Run>, sql: MarkerSql) -> Self {
         Self { shared: shared.clone(), run: run.clone(), sql, is_closed: false.into() }
     }
 
     /// Gives a new session its marker. After an error, the connection must be closed.
     pub(super) async fn attach(&self, conn: &mut dyn Client) -> sqlx::Result<()> {
         let Self { shared, run, sql, .. } = self;
-        if markers::attach::<DB::Protocol>(conn, sql, &shared.tables, &run.id).await? {
+        if markers::attach(conn, sql, &shared.tables, &run.id).await? {
             return Ok(());
         }
         // sqlx only logs this error, so the run must learn of the loss here.
@@ -48,6 +48,6 @@ impl<DB: Backend> Sessions<DB> {
 
     pub(super) async fn has_marker(&self, conn: &mut dyn Client) -> sqlx::Result<bool> {
         let Self { shared, run, sql, .. } = self;
-        markers::has_marker::<DB::Protocol>(conn, sql, &shared.tables, &run.id.name).await
+        markers::has_marker(conn, sql, &shared.tables, &run.id.name).await
     }
 }

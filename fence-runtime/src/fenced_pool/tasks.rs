@@ -5,7 +5,6 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::{TARGET, slot::RunPools};
-use crate::backend::Backend;
 
 /// How long a run keeps its lease and its pool for those tasks.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,7 +18,7 @@ pub(super) enum Tasks {
 }
 
 /// Keeps the pool open while a task has a clone of it, but for no longer than `time_left`.
-pub(super) async fn await_tasks<DB: Backend>(pool: &RunPools<DB>, time_left: Duration) -> Tasks {
+pub(super) async fn await_tasks(pool: &RunPools, time_left: Duration) -> Tasks {
     let RunPools { shared, run, .. } = pool;
     let job = &run.info.job;
     if shared.expired_waits.has_given_up(job) {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use super::context::FenceCtx;
 use crate::{
     backend::Backend,
-    compiled,
     error::{Error, ErrorKind, FromFenceError},
     model::period::Period,
     tx::{
@@ -44,7 +43,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// If cancelled, it finishes in the background and frees its connection.
     pub async fn read(&self) -> Result<ReadTx<'_, DB>, Error> {
-        compiled::begin_read(&self.shared, self.run()).await
+        ReadTx::begin(&self.shared, self.run()).await
     }
 
     /// The occurrence that this run is for, with the one before and the one after it. Select rows

@@ -3,7 +3,7 @@
 use sqlx::Pool;
 
 use super::context::FenceCtx;
-use crate::{backend::Backend, compiled, error::Error, fenced_pool};
+use crate::{backend::Backend, error::Error, fenced_pool};
 #[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
 use crate::{
     fenced_pool::old_sqlx::{RunParts, Sqlx08Pool},
@@ -25,7 +25,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn fenced_pool(&self) -> Result<Pool<DB>, Error> {
-        compiled::fenced_pool(&self.shared, self.run(), &self.pool).await
+        fenced_pool::own_sqlx::get::<DB>(&self.shared, self.run(), &self.pool).await
     }
 
     #[doc = page!("api/FenceCtx.fenced_pool_from")]
@@ -51,7 +51,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Call it after the closure of a completion, which closes the fenced pool.
     pub(super) async fn before_completion(&self) {
         if let Some(pool) = self.pool.get() {
-            compiled::before_completion(pool).await;
+            fenced_pool::ending::before_completion(pool).await;
         }
     }
 }

@@ -6,14 +6,13 @@ use sqlx::Postgres;
 
 use super::context::FenceCtx;
 use crate::{
-    compiled,
     error::{Error, FromFenceError},
     limits::LONGEST_NOTE,
     run_state::Progress,
     text::error_line,
     tx::{
         fenced::TxOptions,
-        guard::{Closure, Guard},
+        guard::{Closure, Guard, LentGuard},
     },
 };
 
@@ -74,7 +73,7 @@ impl<L> FenceCtx<Postgres, L> {
     ) -> impl Future<Output = Result<T, E>> {
         let ticket = self.write_ticket();
         async move {
-            let lent = compiled::lend_guard(&self.shared, ticket, options, progress).await?;
+            let lent = LentGuard::new(&self.shared, ticket, options, progress).await?;
             let done = body(&lent.guard).await;
             let closure = match &done {
                 Ok(_) => Closure::Succeeded,

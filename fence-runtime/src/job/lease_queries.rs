@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use crate::{
-    backend::{Backend, LeaseRow, leases},
+    backend::{LeaseRow, leases},
     error::{Error, ErrorKind},
     limits::LONGEST_NOTE,
     run_state::{Event, Refusal, RunState, loss::Loss},
@@ -13,35 +15,40 @@ use crate::{
 };
 
 /// See [`FenceCtx::check`](crate::FenceCtx::check).
-pub(crate) async fn check<DB: Backend>(shared: &Shared<DB>, run: &Run) -> Result<Duration, Error> {
-    loop {
-        let before = run.lease.deadline();
-        let earlier = shared.seen.earlier_loss(run);
-        let name = run.id.name.clone();
-        let rows = shared
-            .run_query("the lease could not be checked", name, |link, name| {
-                Box::pin(leases::select(link, Some(name)))
-            })
-            .await
-            .map_err(|error| run.id.named_in(error))?;
-        let loss = shared.seen.read_loss(&run.id, rows.first());
-        if loss.is_some() {
-            check_completion(run)?;
-        }
-        match (loss, run.lease.deadline()) {
-            (None, _) => {
-                run.lease.note_pause(rows.first().and_then(|row| row.paused.as_deref()));
-                let remaining = rows.first().map(LeaseRow::remaining).unwrap_or_default();
-                return earlier.map_or(Ok(remaining), |loss| Err(lose(run, loss)));
+pub(crate) fn check<'a>(
+    shared: &'a Shared,
+    run: &'a Run,
+) -> BoxFuture<'a, Result<Duration, Error>> {
+    Box::pin(async move {
+        loop {
+            let before = run.lease.deadline();
+            let earlier = shared.seen.earlier_loss(run);
+            let name = run.id.name.clone();
+            let rows = shared
+                .run_query("the lease could not be checked", name, |link, name| {
+                    Box::pin(leases::select(link, Some(name)))
+                })
+                .await
+                .map_err(|error| run.id.named_in(error))?;
+            let loss = shared.seen.read_loss(&run.id, rows.first());
+            if loss.is_some() {
+                check_completion(run)?;
             }
-            // On SQLite, an open transaction has renewed the lease, but other connections still
-            // see the old expiry.
-            (Some(Loss::Expired), None) => return Ok(run.lease.remaining()),
-            // The lease was renewed meanwhile, so the row that was read may be outdated.
-            (Some(Loss::Expired), after) if after != before => {}
-            (Some(loss), _) => return Err(lose(run, loss)),
+            match (loss, run.lease.deadline()) {
+                (None, _) => {
+                    run.lease.note_pause(rows.first().and_then(|row| row.paused.as_deref()));
+                    let remaining = rows.first().map(LeaseRow::remaining).unwrap_or_default();
+                    return earlier.map_or(Ok(remaining), |loss| Err(lose(run, loss)));
+                }
+                // On SQLite, an open transaction has renewed the lease, but other connections still
+                // see the old expiry.
+                (Some(Loss::Expired), None) => return Ok(run.lease.remaining()),
+                // The lease was renewed meanwhile, so the row that was read may be outdated.
+                (Some(Loss::Expired), after) if after != before => {}
+                (Some(loss), _) => return Err(lose(run, loss)),
+            }
         }
-    }
+    })
 }
 
 /// A lease that the run's own completion has released is not lost.
@@ -53,33 +60,35 @@ fn check_completion(run: &Run) -> Result<(), Error> {
 }
 
 /// See [`FenceCtx::progress`](crate::FenceCtx::progress).
-pub(crate) async fn store_progress<DB: Backend>(
-    shared: &Shared<DB>,
-    run: &Run,
-    text: &str,
-) -> Result<(), Error> {
-    let id = &run.id;
-    if shared.seen.earlier_loss(run).is_some() {
-        check(shared, run).await?;
-    }
-    let note = (
-        id.clone(),
-        first_line(hide_credentials(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE),
-    );
-    let noted = shared
-        .run_query("the progress note could not be stored", note, |link, (id, text)| {
-            Box::pin(leases::set_progress(link, id, text))
-        })
-        .await
-        .map_err(|error| id.named_in(error))?;
-    match noted {
-        true => Ok(()),
-        // `check` reads the lease's row, which shows the cause.
-        false => match check(shared, run).await {
-            Ok(_) => Err(lose(run, Loss::Expired)),
-            Err(error) => Err(error),
-        },
-    }
+pub(crate) fn store_progress<'a>(
+    shared: &'a Shared,
+    run: &'a Run,
+    text: &'a str,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let id = &run.id;
+        if shared.seen.earlier_loss(run).is_some() {
+            check(shared, run).await?;
+        }
+        let note = (
+            id.clone(),
+            first_line(hide_credentials(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE),
+        );
+        let noted = shared
+            .run_query("the progress note could not be stored", note, |link, (id, text)| {
+                Box::pin(leases::set_progress(link, id, text))
+            })
+            .await
+            .map_err(|error| id.named_in(error))?;
+        match noted {
+            true => Ok(()),
+            // `check` reads the lease's row, which shows the cause.
+            false => match check(shared, run).await {
+                Ok(_) => Err(lose(run, Loss::Expired)),
+                Err(error) => Err(error),
+            },
+        }
+    })
 }
 
 /// Records that the run has lost its lease, and returns the error for the job.

@@ -14,7 +14,6 @@ use super::{
 };
 use crate::{
     backend::{Backend, LeaseAfter, steps::Record},
-    compiled,
     error::{Error, ErrorKind},
     run_state::{AdmissionRequest, Event, Refusal, Stop},
     state::ticket::Ticket,
@@ -121,7 +120,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             while !position.is_finished {
                 let cursor = decode(&position.cursor).map_err(misuse)?;
                 self.stop_if_requested(&mut ticket, &name)?;
-                let replaces = compiled::locate_step(&self.shared, self.run(), &name).await?;
+                let replaces = super::records::locate(&self.shared, self.run(), &name).await?;
                 let batch = Batch { recorder: call.recorder.clone(), start: position, replaces };
                 position = transact(ticket, batch, cursor).await?;
                 ticket = self.write_ticket();

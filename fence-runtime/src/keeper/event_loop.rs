@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Backend, Claim, Driver, Identity, Leases, Link, Purpose, Renewal, Renewals, Tables,
+        Claim, Identity, Link, Purpose, Renewal, Renewals, Tables,
         leases::{self, Released},
     },
     connection::{connector::close, pool::Connections},
@@ -44,13 +44,13 @@ const IDLE_WAKE_INTERVAL: Duration = Duration::from_secs(3600);
 const RELEASES_AT_ONCE: usize = 100;
 const LOCKED: &str = "its row is locked by another transaction";
 
-struct EventLoop<DB: Backend> {
-    connections: Arc<Connections<DB>>,
+struct EventLoop {
+    connections: Arc<Connections>,
     tables: Tables,
     /// `None` while a task has it, and after a failure.
-    conn: Option<Conn<DB>>,
-    running: Option<Running<DB>>,
-    replacement: Replacement<DB>,
+    conn: Option<Conn>,
+    running: Option<Running>,
+    replacement: Replacement,
     roster: Roster,
     /// Ordered by the time of the next attempt.
     releases: BTreeMap<(Instant, OwnerToken), Release>,
@@ -62,8 +62,8 @@ struct EventLoop<DB: Backend> {
     await_idle: Vec<oneshot::Sender<()>>,
 }
 
-pub(super) async fn run<DB: Backend>(
-    connections: Arc<Connections<DB>>,
+pub(super) async fn run(
+    connections: Arc<Connections>,
     tables: Tables,
     runtime: Arc<Runtime>,
     mut commands: mpsc::UnboundedReceiver<Command>,
@@ -72,7 +72,7 @@ pub(super) async fn run<DB: Backend>(
     // After a failure the loop connects again, as soon as there is a lease.
     let conn = connect(&connections).await.ok();
     let _ = connected.send(());
-    let mut this = EventLoop::<DB> {
+    let mut this = EventLoop {
         replacement: Replacement::new(connections.clone(), tables.clone(), runtime),
         connections,
         tables,
@@ -111,11 +111,11 @@ pub(super) async fn run<DB: Backend>(
     this.connections.close_idle().await;
 }
 
-async fn connect<DB: Backend>(connections: &Connections<DB>) -> Result<Conn<DB>, sqlx::Error> {
+async fn connect(connections: &Connections) -> Result<Conn, sqlx::Error> {
     Ok((connections.for_renewal().await?, connections.connector.session(Purpose::Renewal)))
 }
 
-impl<DB: Backend> EventLoop<DB> {
+impl EventLoop {
     /// A pending login does not count, because no lease needs its connection.
     fn is_idle(&self) -> bool {
         !self.is_connection_in_use()
@@ -222,7 +222,7 @@ impl<DB: Backend> EventLoop<DB> {
         let outcome = ending.as_ref().map(|it| it.end.clone());
         let given_up = ending.and_then(|it| it.given_up);
         let is_held = matches!(removed, Some(None)) && lease.loss().is_none();
-        let expected_row = (is_held && Replacement::<DB>::IS_USEFUL).then(|| lease.id.clone());
+        let expected_row = (is_held && self.replacement.is_useful()).then(|| lease.id.clone());
         let release = Release::new(claim, timeout, now);
         let mut release = Release { token, outcome, given_up, expected_row, done, ..release };
         match removed {
@@ -230,7 +230,9 @@ impl<DB: Backend> EventLoop<DB> {
             _ if lease.is_released() => return release.notify_waiter(),
             // On SQLite the newer generation may not have been recorded. The run does not wait,
             // because its successor may keep the file locked.
-            Some(_) if DB::Protocol::ONE_WRITER && lease.loss() == Some(Loss::Outdated) => {
+            Some(_)
+                if self.tables.dialect.has_one_writer() && lease.loss() == Some(Loss::Outdated) =>
+            {
                 release.outcome = Some(RunEnd::interrupted(SUPERSEDED));
                 release.until += RELEASE_TIMEOUT.min(lease.settings.ttl);
                 release.notify_waiter();
@@ -285,15 +287,16 @@ impl<DB: Backend> EventLoop<DB> {
         });
     }
 
-    fn connect(&self) -> Task<DB> {
+    fn connect(&self) -> Task {
         let connections = self.connections.clone();
         Task::Connect(Box::pin(async move { Ok((connect(&connections).await?, ())) }))
     }
 
     /// `None`: the leases that were due are lost.
-    fn renew(&mut self, mut conn: Conn<DB>, now: Instant) -> Option<Started<DB>> {
+    fn renew(&mut self, mut conn: Conn, now: Instant) -> Option<Started> {
+        let dialect = self.tables.dialect;
         self.releases_next = true;
-        let batch = self.roster.take_due(now, DB::Protocol::BATCH);
+        let batch = self.roster.take_due(now, dialect.renewal_batch_size());
         if batch.is_empty() {
             self.conn = Some(conn);
             return None;
@@ -303,14 +306,14 @@ impl<DB: Backend> EventLoop<DB> {
             batch.iter().map(|lease| (lease.id.clone(), lease.settings.ttl)).collect();
         let tables = self.tables.clone();
         let query = async move {
-            let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
-            let renewals = DB::Protocol::renew(link, &leases).await?;
+            let link = &mut Link { conn: &mut *conn.0, session: &mut *conn.1, tables: &tables };
+            let renewals = dialect.renew(link, &leases).await?;
             Ok((conn, renewals))
         };
         Some((Task::Renew(batch, Box::pin(query)), timeout))
     }
 
-    fn release(&mut self, mut conn: Conn<DB>, now: Instant) -> Started<DB> {
+    fn release(&mut self, mut conn: Conn, now: Instant) -> Started {
         self.releases_next = false;
         let mut batch = self.take_releases(now, RELEASES_AT_ONCE);
         batch.order_by(|a, b| a.claim.name.cmp(&b.claim.name));
@@ -320,8 +323,8 @@ impl<DB: Backend> EventLoop<DB> {
         let expected_rows = batch.iter().map(|release| release.expected_row.clone()).collect();
         let tables = self.tables.clone();
         let query = async move {
-            let link = &mut Link { conn: &mut conn.0, session: &mut conn.1, tables: &tables };
-            let mut released = leases::release::<DB::Protocol>(link, &ended).await?;
+            let link = &mut Link { conn: &mut *conn.0, session: &mut *conn.1, tables: &tables };
+            let mut released = leases::release(link, &ended).await?;
             find_missing_rows(link, expected_rows, &mut released).await?;
             Ok((conn, released))
         };
@@ -374,7 +377,7 @@ impl<DB: Backend> EventLoop<DB> {
         look.min(due).min(self.replacement_due().unwrap_or(far)).min(far)
     }
 
-    fn finish_task(&mut self, done: Done<DB>) {
+    fn finish_task(&mut self, done: Done) {
         let Some(Running { since: sent, task, .. }) = self.running.take() else { return };
         match (task, done) {
             (Task::Connect(_), Done::Connect(Ok((conn, ())))) => {
@@ -437,7 +440,7 @@ impl<DB: Backend> EventLoop<DB> {
             // The response covers fewer leases than the query.
             None => None,
         };
-        let may_have_moved = loss == Some(Loss::RowGone) && Replacement::<DB>::IS_USEFUL;
+        let may_have_moved = loss == Some(Loss::RowGone) && self.replacement.is_useful();
         if may_have_moved && self.roster.doubt_missing_row(lease.id.owner) {
             return self.replacement.start();
         }
@@ -489,7 +492,7 @@ impl<DB: Backend> EventLoop<DB> {
         }
     }
 
-    fn succeeded(&mut self, conn: Conn<DB>) {
+    fn succeeded(&mut self, conn: Conn) {
         self.conn = Some(conn);
         self.backoff.succeeded();
     }

@@ -14,15 +14,14 @@ use tokio::{
 };
 
 use crate::{
-    backend::{Backend, Claim, Tables},
+    backend::{Claim, Tables},
     connection::pool::Connections,
     error::{Error, ErrorKind},
     keeper::held_lease::HeldLease,
     limits::TASK_END_TIMEOUT,
     model::{lease::Settings, pauses::Pauses, run_end::RunEnd},
     run_state::loss::Loss,
-    telemetry::Telemetry,
-    telemetry::given_up::Expected,
+    telemetry::{Telemetry, given_up::Expected},
 };
 
 pub(crate) mod held_lease;
@@ -63,8 +62,8 @@ enum Command {
 impl Keeper {
     /// Resolves after the first attempt to connect, so that jobs cannot take the server's last
     /// connection before renewal has one.
-    pub(crate) async fn start<DB: Backend>(
-        connections: Arc<Connections<DB>>,
+    pub(crate) async fn start(
+        connections: Arc<Connections>,
         tables: Tables,
         telemetry: Telemetry,
     ) -> Result<Self, Error> {

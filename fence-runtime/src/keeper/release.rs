@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
-    backend::{Claim, Identity, Leases, Link, Renewal, leases::Released},
+    backend::{Claim, Identity, Link, Renewal, leases::Released},
     limits::MIN_TTL,
     model::{
         lease::FenceToken,
@@ -70,8 +70,8 @@ impl Release {
 
 /// Changes [`Released::NotHeld`] to [`Released::RowGone`] where the expected row is missing or has
 /// an older token. A revocation or an earlier release leaves the row, and needs no new connection.
-pub(super) async fn find_missing_rows<P: Leases>(
-    link: &mut Link<'_, P>,
+pub(super) async fn find_missing_rows(
+    link: &mut Link<'_>,
     expected_rows: Vec<Option<Identity>>,
     released: &mut [Released],
 ) -> sqlx::Result<()> {
@@ -87,7 +87,7 @@ pub(super) async fn find_missing_rows<P: Leases>(
         return Ok(());
     }
     // None of these leases is held, so their renewal only reads the rows.
-    let renewals = P::renew(link, &leases).await?.0;
+    let renewals = link.dialect().renew(link, &leases).await?.0;
     for (((id, _), result), renewal) in leases.iter().zip(results).zip(renewals) {
         if let Renewal::Unchanged(row) = renewal
             && Loss::read(id, row.as_ref()) == Some(Loss::RowGone)

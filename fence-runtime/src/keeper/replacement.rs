@@ -19,7 +19,7 @@ use tracing::Instrument;
 
 use super::task::{Conn, await_response};
 use crate::{
-    backend::{Backend, Driver, Leases, Link, Purpose, Tables},
+    backend::{Link, Purpose, Tables},
     connection::{connector::close, pool::Connections},
     limits::{DISCONNECT_TIMEOUT, LONGEST_GRACE_PERIOD, RENEWAL_TIMEOUT},
 };
@@ -30,12 +30,12 @@ const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
 /// That time doubles after each failure, up to this. A server logs each login that it rejects.
 const LONGEST_LOGIN_INTERVAL: Duration = Duration::from_secs(600);
 
-pub(super) struct Replacement<DB: Backend> {
-    connections: Arc<Connections<DB>>,
+pub(super) struct Replacement {
+    connections: Arc<Connections>,
     tables: Tables,
     /// The keeper's. A login keeps it alive, because tokio panics on a runtime that is gone.
     runtime: Arc<Runtime>,
-    login: Login<DB>,
+    login: Login,
     /// When the keeper got its current connection.
     connected_at: Instant,
     /// The connection's age starts no login before this.
@@ -44,19 +44,21 @@ pub(super) struct Replacement<DB: Backend> {
     failures: u32,
 }
 
-enum Login<DB: Backend> {
+enum Login {
     None,
-    Pending(LocalBoxFuture<'static, Result<Conn<DB>, String>>),
+    Pending(LocalBoxFuture<'static, Result<Conn, String>>),
     /// The result waits until the keeper is between two tasks.
-    Finished(Result<Conn<DB>, String>),
+    Finished(Result<Conn, String>),
 }
 
-impl<DB: Backend> Replacement<DB> {
+impl Replacement {
     /// A SQLite file cannot move to another server.
-    pub(super) const IS_USEFUL: bool = !DB::Protocol::ONE_WRITER;
+    pub(super) fn is_useful(&self) -> bool {
+        !self.tables.dialect.has_one_writer()
+    }
 
     pub(super) fn new(
-        connections: Arc<Connections<DB>>,
+        connections: Arc<Connections>,
         tables: Tables,
         runtime: Arc<Runtime>,
     ) -> Self {
@@ -80,10 +82,10 @@ impl<DB: Backend> Replacement<DB> {
     /// When the connection's age calls for a login. `None` during a login, and if the pool has no
     /// `max_lifetime`.
     pub(super) fn due(&self) -> Option<Instant> {
-        if !Self::IS_USEFUL || !matches!(self.login, Login::None) {
+        if !self.is_useful() || !matches!(self.login, Login::None) {
             return None;
         }
-        let lifetime = self.connections.connector.pool.options().get_max_lifetime()?;
+        let lifetime = self.connections.connector.pool.max_lifetime()?;
         // Adding `Duration::MAX` to an instant would panic.
         let expiry = self.connected_at + lifetime.min(LONGEST_GRACE_PERIOD);
         Some(expiry.max(self.next_login))
@@ -110,7 +112,7 @@ impl<DB: Backend> Replacement<DB> {
         self.login = Login::Finished(result);
     }
 
-    pub(super) fn take_result(&mut self) -> Option<Result<Conn<DB>, String>> {
+    pub(super) fn take_result(&mut self) -> Option<Result<Conn, String>> {
         match mem::replace(&mut self.login, Login::None) {
             Login::Finished(result) => Some(result),
             unfinished => {
@@ -157,15 +159,12 @@ async fn on_own_thread<T: Send + 'static>(
 }
 
 /// Unlike [`Connections::for_renewal`], this takes no connection from jobs on a full server.
-async fn open<DB: Backend>(
-    connections: Arc<Connections<DB>>,
-    tables: Tables,
-) -> Result<Conn<DB>, sqlx::Error> {
+async fn open(connections: Arc<Connections>, tables: Tables) -> Result<Conn, sqlx::Error> {
     let mut conn = connections.connector.connect_for_renewal(RENEWAL_TIMEOUT).await?;
     let mut session = connections.connector.session(Purpose::Renewal);
     // An empty renewal fails on a read-only standby, and for a login without the privileges.
-    let link = &mut Link { conn: &mut conn, session: &mut session, tables: &tables };
-    if let Err(error) = DB::Protocol::renew(link, &[]).await {
+    let link = &mut Link { conn: &mut *conn, session: &mut *session, tables: &tables };
+    if let Err(error) = connections.dialect().renew(link, &[]).await {
         close(conn).await;
         return Err(error);
     }

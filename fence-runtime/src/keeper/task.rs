@@ -6,42 +6,42 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{held_lease::HeldLease, release::Release};
 use crate::{
-    backend::{Backend, Renewals, SessionOf, leases::Released},
+    backend::{self, Renewals, SessionState, leases::Released},
     connection::timeout::unpanicked,
 };
 
-pub(super) type Conn<DB> = (<DB as sqlx::Database>::Connection, SessionOf<DB>);
+pub(super) type Conn = (Box<backend::Conn>, Box<dyn SessionState>);
 /// A query's result, together with the connection that ran it.
-type Response<DB, T, E> = Result<(Conn<DB>, T), E>;
-type Query<DB, T> = Pin<Box<dyn Future<Output = Response<DB, T, sqlx::Error>>>>;
+type Response<T, E> = Result<(Conn, T), E>;
+type Query<T> = Pin<Box<dyn Future<Output = Response<T, sqlx::Error>>>>;
 
-pub(super) struct Running<DB: Backend> {
+pub(super) struct Running {
     pub(super) since: Instant,
     pub(super) timeout: Duration,
-    pub(super) task: Task<DB>,
+    pub(super) task: Task,
 }
 
 /// A task owns the connection while it runs, or opens one.
-pub(super) enum Task<DB: Backend> {
-    Connect(Query<DB, ()>),
-    Renew(Vec<Arc<HeldLease>>, Query<DB, Renewals>),
-    Release(Vec<Release>, Query<DB, Vec<Released>>),
+pub(super) enum Task {
+    Connect(Query<()>),
+    Renew(Vec<Arc<HeldLease>>, Query<Renewals>),
+    Release(Vec<Release>, Query<Vec<Released>>),
 }
 
 /// A task, and the shortest timeout of its leases.
-pub(super) type Started<DB> = (Task<DB>, Option<Duration>);
+pub(super) type Started = (Task, Option<Duration>);
 
 /// The result of the [`Task`] with the same name.
-pub(super) enum Done<DB: Backend> {
-    Connect(Response<DB, (), String>),
-    Renew(Response<DB, Renewals, String>),
-    Release(Response<DB, Vec<Released>, String>),
+pub(super) enum Done {
+    Connect(Response<(), String>),
+    Renew(Response<Renewals, String>),
+    Release(Response<Vec<Released>, String>),
 }
 
-impl<DB: Backend> Running<DB> {
+impl Running {
     /// An error or a timeout closes the connection. A statement may still be running on it, or a
     /// transaction may be open.
-    pub(super) async fn until(&mut self, give_up: Instant) -> Done<DB> {
+    pub(super) async fn until(&mut self, give_up: Instant) -> Done {
         let since = self.since;
         match &mut self.task {
             Task::Connect(query) => Done::Connect(await_response(query, since, give_up).await),

@@ -1,7 +1,7 @@
 #![doc = page!("api/migrate")]
 
 use crate::{
-    backend::{Backend, Driver, Migrations, Tables, removal::Removal, statement::Dialect},
+    backend::{Backend, Driver, Tables, statement::Syntax},
     error::{Error, ErrorKind},
 };
 
@@ -36,7 +36,7 @@ pub struct Step {
 /// # Errors
 /// [`ErrorKind::Config`] if the schema or the prefix is not a valid name.
 pub fn steps<DB: Backend>(schema: Option<&str>, table_prefix: &str) -> Result<Vec<Step>, Error> {
-    Ok(numbered::<DB>(&Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?))
+    Ok(numbered(&Tables::new(DB::Driver::DIALECT, schema, table_prefix)?))
 }
 
 /// Returns the SQL that upgrades format 1 tables: a conversion, followed by all [`steps`].
@@ -50,8 +50,8 @@ pub fn from_format_1<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,
 ) -> Result<Vec<Step>, Error> {
-    let tables = Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?;
-    Ok([conversion::<DB>(&tables)].into_iter().chain(numbered::<DB>(&tables)).collect())
+    let tables = Tables::new(DB::Driver::DIALECT, schema, table_prefix)?;
+    Ok([conversion(&tables)].into_iter().chain(numbered(&tables)).collect())
 }
 
 #[doc = page!("api/migrate.routines")]
@@ -59,7 +59,7 @@ pub fn routines<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,
 ) -> Result<Vec<String>, Error> {
-    Ok(routines_of::<DB>(&Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?))
+    Ok(routines_of(&Tables::new(DB::Driver::DIALECT, schema, table_prefix)?))
 }
 
 /// Returns the SQL that removes fence with all its data, for the `down` step of a migration tool.
@@ -74,26 +74,26 @@ pub fn uninstall_steps<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,
 ) -> Result<Vec<Step>, Error> {
-    if let Some(schema) = schema.filter(|_| DB::Protocol::DIALECT == Dialect::Sqlite) {
+    if let Some(schema) = schema.filter(|_| DB::Driver::SYNTAX == Syntax::Sqlite) {
         let message = format!("SQLite has no schema {schema:?}: pass `None`");
         return Err(Error::new(ErrorKind::Config, message));
     }
-    let tables = Tables::new(DB::Protocol::QUOTE, schema, table_prefix)?;
-    let steps = (1..).zip(DB::Protocol::removal(&tables, None));
+    let tables = Tables::new(DB::Driver::DIALECT, schema, table_prefix)?;
+    let steps = (1..).zip(tables.dialect.removal(&tables, None));
     Ok(steps.map(|(version, (name, sql))| Step { version, name, sql: sql + ";\n" }).collect())
 }
 
-fn routines_of<DB: Backend>(tables: &Tables) -> Vec<String> {
-    let parts = script::parts(DB::Protocol::ROUTINES.unwrap_or_default()).into_iter();
+fn routines_of(tables: &Tables) -> Vec<String> {
+    let parts = script::parts(tables.dialect.routines().unwrap_or_default()).into_iter();
     parts.map(|part| fill_in(part.sql.trim().trim_end_matches(';'), tables)).collect()
 }
 
-fn numbered<DB: Backend>(tables: &Tables) -> Vec<Step> {
-    DB::Protocol::MIGRATIONS.iter().map(|&file| filled_in(file, tables)).collect()
+fn numbered(tables: &Tables) -> Vec<Step> {
+    tables.dialect.migrations().iter().map(|&file| filled_in(file, tables)).collect()
 }
 
-fn conversion<DB: Backend>(tables: &Tables) -> Step {
-    filled_in((0, "from_format_1", DB::Protocol::FROM_FORMAT_1), tables)
+fn conversion(tables: &Tables) -> Step {
+    filled_in((0, "from_format_1", tables.dialect.from_format_1()), tables)
 }
 
 fn filled_in((version, name, sql): (i64, &'static str, &str), tables: &Tables) -> Step {

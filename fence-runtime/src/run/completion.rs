@@ -2,10 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    backend::{Backend, done, steps},
+    backend::{done, steps},
     error::{Error, ErrorKind},
     limits::jittered,
     prune,
@@ -22,10 +23,7 @@ const RECORD_DONE_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Writes the completion record, unless the job's last transaction has done so. The run succeeds
 /// only with that record. A run that has lost its lease gets an error here, and another run repeats
 /// the work.
-pub(super) async fn record_done<DB: Backend>(
-    shared: &Shared<DB>,
-    run: &Arc<Run>,
-) -> Result<(), (JobEnd, Error)> {
+pub(super) async fn record_done(shared: &Shared, run: &Arc<Run>) -> Result<(), (JobEnd, Error)> {
     let id = &run.id;
     if id.work.is_none() || run.lease.is_released() {
         return Ok(());
@@ -62,16 +60,23 @@ pub(super) async fn record_done<DB: Backend>(
 }
 
 /// Lets the completion report unused records, even if the job calls no step and so reads none.
-pub(crate) async fn read_step_names<DB: Backend>(shared: &Shared<DB>, run: &Run) {
-    let id = &run.id;
-    let failed = "the job's steps could not be read";
-    match shared.run_query(failed, id.clone(), |link, id| Box::pin(steps::names(link, id))).await {
-        Ok(names) => id.late.unused_steps.names().extend(names),
-        Err(error) => tracing::warn!(lease = %id.name, %error, "unused steps may go unreported"),
-    }
+pub(crate) fn read_step_names<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let id = &run.id;
+        let failed = "the job's steps could not be read";
+        match shared
+            .run_query(failed, id.clone(), |link, id| Box::pin(steps::names(link, id)))
+            .await
+        {
+            Ok(names) => id.late.unused_steps.names().extend(names),
+            Err(error) => {
+                tracing::warn!(lease = %id.name, %error, "unused steps may go unreported")
+            }
+        }
+    })
 }
 
-async fn lost<DB: Backend>(shared: &Shared<DB>, mut ticket: Ticket) -> (JobEnd, Error) {
+async fn lost(shared: &Shared, mut ticket: Ticket) -> (JobEnd, Error) {
     let run = ticket.run();
     let loss = why_refused(shared, &run.id).await.or_else(|| shared.seen.earlier_loss(run));
     let consequence = "; the job returned Ok, but this run has not marked its work as done, so \
@@ -84,12 +89,18 @@ async fn lost<DB: Backend>(shared: &Shared<DB>, mut ticket: Ticket) -> (JobEnd, 
 }
 
 /// Prunes the lease's completion records after a run, or after finding its work done.
-pub(crate) async fn prune_records<DB: Backend>(shared: &Shared<DB>, job: &Prepared, has_run: bool) {
-    let is_due = match job.policy.schedule {
-        Some(_) => has_run && !shared.pruning.is_long_lived(),
-        None => job.work.as_ref().is_some_and(|work| work.kept.is_some()),
-    };
-    if is_due {
-        prune::lease(shared, &job.name).await;
-    }
+pub(crate) fn prune_records<'a>(
+    shared: &'a Shared,
+    job: &'a Prepared,
+    has_run: bool,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let is_due = match job.policy.schedule {
+            Some(_) => has_run && !shared.pruning.is_long_lived(),
+            None => job.work.as_ref().is_some_and(|work| work.kept.is_some()),
+        };
+        if is_due {
+            prune::lease(shared, &job.name).await;
+        }
+    })
 }

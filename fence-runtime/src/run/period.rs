@@ -7,7 +7,7 @@ use tracing::warn;
 
 use super::{prepared::Prepared, tracking::TARGET};
 use crate::{
-    backend::{Backend, period_readers},
+    backend::period_readers,
     plan::{attempt::RunInfo, rules::micros},
     state::{active_run::Run, shared::Shared},
 };
@@ -35,7 +35,7 @@ pub(super) fn wait_for_commits(job: &Prepared, info: &RunInfo, now: i64) -> Opti
 ///
 /// It follows the job's body. Above READ COMMITTED, a write during the body would make the job's
 /// own completion fail.
-pub(super) async fn note_reader<DB: Backend>(shared: &Shared<DB>, run: &Run) {
+pub(super) async fn note_reader(shared: &Shared, run: &Run) {
     if run.info.reads_period || !run.has_read_period.load(SeqCst) {
         return;
     }

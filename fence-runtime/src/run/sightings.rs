@@ -6,20 +6,13 @@ use tracing::warn;
 
 use super::tracking::TARGET;
 use crate::{
-    backend::{
-        Backend,
-        live_names::{self, Reporter},
-    },
+    backend::live_names::{self, Reporter},
     plan::conflict::Sighting,
     state::shared::Shared,
 };
 
 /// A report that cannot be stored stops no job, so this only logs errors.
-pub(crate) async fn report<DB: Backend>(
-    shared: &Shared<DB>,
-    reporter: Reporter,
-    sightings: Arc<[Sighting]>,
-) {
+pub(crate) async fn report(shared: &Shared, reporter: Reporter, sightings: Arc<[Sighting]>) {
     if sightings.is_empty() {
         return;
     }

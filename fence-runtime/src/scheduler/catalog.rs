@@ -15,7 +15,6 @@ use super::{
     source::{Factory, Invalid, List, Listed, NAMELESS},
 };
 use crate::{
-    backend::Backend,
     error::{Error, ErrorKind},
     model::lease::LeaseName,
     plan::{amend::Amendment, on_track::OnTrack, request::RunRequest, rows::WorkKind},
@@ -25,8 +24,8 @@ use crate::{
 /// How many invalid jobs one reload logs.
 const ERRORS_LOGGED: usize = 10;
 
-pub(super) struct Catalog<'a, DB: Backend> {
-    pub(super) items: HashMap<JobId, Item<'a, DB>>,
+pub(super) struct Catalog<'a> {
+    pub(super) items: HashMap<JobId, Item<'a>>,
     pub(super) finished: FinishedItems,
     /// For each list, the jobs that it has had and that are neither scheduled nor retired.
     missing: Vec<HashSet<JobId>>,
@@ -38,8 +37,8 @@ pub(super) struct Catalog<'a, DB: Backend> {
     pub(super) amendments: HashMap<JobId, Amendment>,
 }
 
-pub(super) struct Item<'a, DB: Backend> {
-    pub(super) factory: Factory<'a, DB>,
+pub(super) struct Item<'a> {
+    pub(super) factory: Factory<'a>,
     list: usize,
     /// A hash of the settings that decide when the job is due.
     settings: u64,
@@ -65,7 +64,7 @@ pub(super) struct Reloaded {
     pub(super) has_lost_most: bool,
 }
 
-impl<'a, DB: Backend> Catalog<'a, DB> {
+impl<'a> Catalog<'a> {
     pub(super) fn new(lists: usize) -> Self {
         Self {
             items: HashMap::new(),
@@ -97,12 +96,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
     }
 
     /// Replaces the jobs of a list.
-    pub(super) fn reload(
-        &mut self,
-        list: usize,
-        jobs: List<'a, DB>,
-        seen: &SeenLeases,
-    ) -> Reloaded {
+    pub(super) fn reload(&mut self, list: usize, jobs: List<'a>, seen: &SeenLeases) -> Reloaded {
         self.unloaded.remove(&list);
         let listed = jobs.len();
         let mut reloaded = Reloaded::default();
@@ -113,7 +107,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
                 Err(error) => invalid.push(error),
             }
         }
-        let has_left = |_: &JobId, item: &mut Item<'a, DB>| {
+        let has_left = |_: &JobId, item: &mut Item<'a>| {
             item.list == list && !std::mem::take(&mut item.is_reloaded)
         };
         reloaded.left = self.items.extract_if(has_left).map(|(id, _)| id).collect();
@@ -137,7 +131,7 @@ impl<'a, DB: Backend> Catalog<'a, DB> {
     fn add(
         &mut self,
         list: usize,
-        Listed { id, settings, factory }: Listed<'a, DB>,
+        Listed { id, settings, factory }: Listed<'a>,
         seen: &SeenLeases,
     ) -> Result<Option<JobId>, Invalid> {
         let Some(item) = self.items.get_mut(&id) else {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::Instrument;
 
 use super::{
-    Scheduler,
+    Setup,
     catalog::Catalog,
     clock::Clock,
     core::{Command, Config, Core, Event, JobId, Key, Mode, Outcome},
@@ -34,7 +34,7 @@ use super::{
     source::List,
 };
 use crate::{
-    backend::{Backend, finished::Stored},
+    backend::finished::Stored,
     error::Error,
     plan::{amend::Amendment, rules::micros},
     prune,
@@ -43,12 +43,12 @@ use crate::{
     telemetry::{given_up::Hook, reporting::Reporting},
 };
 
-pub(super) type Task<'a, DB> = BoxFuture<'a, Response<'a, DB>>;
+pub(super) type Task<'a> = BoxFuture<'a, Response<'a>>;
 /// Moves a future to a tokio task of its own.
-pub(super) type Spawn<'a, DB> = fn(Task<'a, DB>) -> Task<'a, DB>;
+pub(super) type Spawn<'a> = fn(Task<'a>) -> Task<'a>;
 
-pub(super) enum Response<'a, DB: Backend> {
-    Listed(UserList<'a, DB>, Result<List<'a, DB>, String>),
+pub(super) enum Response<'a> {
+    Listed(UserList<'a>, Result<List<'a>, String>),
     Polled(Result<Polled, Error>),
     Planned(Plans<'a>),
     BatchAcquired(Vec<Candidate<'a>>, Result<BatchResponse, Error>),
@@ -59,7 +59,7 @@ pub(super) enum Response<'a, DB: Backend> {
     /// The run has ended for the core, but the `rest` of its job must still be polled.
     Lingering {
         ran: Ran,
-        rest: Task<'a, DB>,
+        rest: Task<'a>,
     },
     LingeringEnded,
     Amended {
@@ -73,13 +73,13 @@ pub(super) enum Response<'a, DB: Backend> {
     CheckedForLoss(Vec<Expected>, Result<Vec<Stored>, Error>),
 }
 
-pub(crate) struct EventLoop<'a, DB: Backend> {
-    pub(super) shared: Arc<Shared<DB>>,
+pub(super) struct EventLoop<'a> {
+    pub(super) shared: Arc<Shared>,
     pub(super) core: Core,
     pub(super) clock: Clock,
-    pub(super) catalog: Catalog<'a, DB>,
+    pub(super) catalog: Catalog<'a>,
     /// The lists that are not being loaded.
-    pub(super) lists: Vec<UserList<'a, DB>>,
+    pub(super) lists: Vec<UserList<'a>>,
     /// The plans that wait for a slot.
     pub(super) planned: HashMap<Key, Planned<'a>>,
     pub(super) batches: Batches<'a>,
@@ -92,23 +92,23 @@ pub(crate) struct EventLoop<'a, DB: Backend> {
     /// The state of `run_due`.
     pub(super) pass: Option<Pass>,
     /// Dropped at shutdown.
-    pub(super) queries: FuturesUnordered<Task<'a, DB>>,
+    pub(super) queries: FuturesUnordered<Task<'a>>,
     /// Awaited at shutdown, because they may hold a lease.
-    pub(super) runs: FuturesUnordered<Task<'a, DB>>,
-    pub(super) spawn: Option<Spawn<'a, DB>>,
+    pub(super) runs: FuturesUnordered<Task<'a>>,
+    pub(super) spawn: Option<Spawn<'a>>,
     pub(super) poll_interval: Duration,
     pub(super) reload_interval: Duration,
 }
 
-impl<'a, DB: Backend> EventLoop<'a, DB> {
-    pub(super) fn new(scheduler: Scheduler<'a, DB>, mode: Mode) -> Self {
-        let Scheduler { shared, sources, poll_interval, reload_interval, .. } = scheduler;
-        let hook = scheduler.on_given_up.map(Hook::new).inspect(|hook| shared.add_hook(hook));
+impl<'a> EventLoop<'a> {
+    pub(super) fn new(setup: Setup<'a>, mode: Mode) -> Self {
+        let Setup { shared, sources, poll_interval, reload_interval, .. } = setup;
+        let hook = setup.on_given_up.map(Hook::new).inspect(|hook| shared.add_hook(hook));
         let core = Core::new(Config {
             mode,
-            concurrency: scheduler.concurrency,
+            concurrency: setup.concurrency,
             lists: sources.len(),
-            continuous: scheduler.continuous,
+            continuous: setup.continuous,
             poll_interval: micros(poll_interval),
             seed: fastrand::u64(..),
         });
@@ -120,7 +120,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
             lists: UserList::all(sources),
             planned: HashMap::new(),
             batches: Batches::default(),
-            lingering: LingeringRuns::new(scheduler.concurrency),
+            lingering: LingeringRuns::new(setup.concurrency),
             polling: Polling::default(),
             reports: Reports::default(),
             live_names: LiveNames::default(),
@@ -182,7 +182,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
-    pub(super) fn handle(&mut self, response: Response<'a, DB>) {
+    pub(super) fn handle(&mut self, response: Response<'a>) {
         match response {
             Response::Listed(list, jobs) => self.listed(list, jobs),
             Response::Polled(Ok(polled)) => self.polled(polled),
@@ -229,7 +229,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 
     /// Gives the user's code a tokio task of its own, if the scheduler was spawned.
-    pub(super) fn isolated(&self, task: Task<'a, DB>) -> Task<'a, DB> {
+    pub(super) fn isolated(&self, task: Task<'a>) -> Task<'a> {
         match self.spawn {
             Some(spawn) => spawn(task),
             None => task,

@@ -9,13 +9,15 @@ use super::{
     planning::{Candidate, Planned},
 };
 use crate::{
-    backend::{Backend, Identity},
-    compiled,
+    backend::{Dialect, Identity},
     error::Error,
     plan::on_track::OnTrack,
     run::{
         CountedRun,
-        acquire::batch::{BatchResponse, Startable, acquire_batch},
+        acquire::{
+            self,
+            batch::{BatchResponse, Startable, acquire_batch},
+        },
         error::{NotStarted, RunError},
         prepared::Prepared,
     },
@@ -47,7 +49,7 @@ pub(super) struct Ran {
     on_track: Option<OnTrack>,
 }
 
-impl<'a, DB: Backend> EventLoop<'a, DB> {
+impl<'a> EventLoop<'a> {
     pub(super) fn acquire(&mut self, key: Key, may_batch: bool) {
         match self.planned.remove(&key) {
             Some(planned) if may_batch => self.batches.waiting.push_back(planned),
@@ -117,7 +119,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         let shared = self.shared.clone();
         self.runs.push(Box::pin(async move {
             let _counted = CountedRun::new(shared.clone());
-            let acquired = compiled::acquire(&shared, &candidate.job).await;
+            let acquired = acquire::acquire(&shared, &candidate.job).await;
             Response::Acquired(candidate.into(), acquired)
         }));
     }
@@ -166,7 +168,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
                 }
                 Outcome::Blocked(Obstacle::Paused)
             }
-            RunError::Fence(error) if is_outage::<DB>(&error) => {
+            RunError::Fence(error) if is_outage(self.shared.dialect(), &error) => {
                 self.report_outage(&error);
                 Outcome::Failed
             }
@@ -229,8 +231,8 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
     }
 }
 
-fn is_outage<DB: Backend>(error: &Error) -> bool {
-    is_lost_response::<DB>(error) || matches!(error.as_sqlx(), Some(sqlx::Error::PoolTimedOut))
+fn is_outage(dialect: Dialect, error: &Error) -> bool {
+    is_lost_response(dialect, error) || matches!(error.as_sqlx(), Some(sqlx::Error::PoolTimedOut))
 }
 
 async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ran {

@@ -12,7 +12,6 @@ use super::{
     planning::Candidate,
 };
 use crate::{
-    backend::Backend,
     run::{lingering, prepared::Prepared},
     state::active_run::Run,
 };
@@ -61,10 +60,7 @@ impl LingeringRuns {
 impl Watcher {
     /// Reports the run's end once: when `running` ends, or when it lingers. A second report would
     /// end the job's next run, which has the same key.
-    pub(super) async fn watch<'a, DB: Backend>(
-        self,
-        mut running: Task<'a, DB>,
-    ) -> Response<'a, DB> {
+    pub(super) async fn watch<'a>(self, mut running: Task<'a>) -> Response<'a> {
         let Self { permits, key, job, run } = self;
         let permit = tokio::select! {
             biased;

@@ -12,26 +12,26 @@ use super::{
     event_loop::{EventLoop, Response},
     source::{self, List, Source},
 };
-use crate::{backend::Backend, limits::jittered, state::shared::Advice};
+use crate::{limits::jittered, state::shared::Advice};
 
 /// The longest delay after a list has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-pub(super) struct UserList<'a, DB: Backend> {
+pub(super) struct UserList<'a> {
     pub(super) index: usize,
-    pub(super) source: Source<'a, DB>,
+    pub(super) source: Source<'a>,
     pub(super) next_load: Instant,
 }
 
-impl<'a, DB: Backend> UserList<'a, DB> {
-    pub(super) fn all(sources: Vec<Source<'a, DB>>) -> Vec<Self> {
+impl<'a> UserList<'a> {
+    pub(super) fn all(sources: Vec<Source<'a>>) -> Vec<Self> {
         let next_load = Instant::now();
         let indexed = sources.into_iter().enumerate();
         indexed.map(|(index, source)| Self { index, source, next_load }).collect()
     }
 }
 
-impl<'a, DB: Backend> EventLoop<'a, DB> {
+impl<'a> EventLoop<'a> {
     /// Returns when the next list is due.
     pub(super) fn reload_due_lists(&mut self) -> Option<Instant> {
         let now = Instant::now();
@@ -45,7 +45,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         self.lists.iter().map(|list| list.next_load).min()
     }
 
-    pub(super) fn listed(&mut self, list: UserList<'a, DB>, jobs: Result<List<'a, DB>, String>) {
+    pub(super) fn listed(&mut self, list: UserList<'a>, jobs: Result<List<'a>, String>) {
         let delay = match jobs {
             Ok(jobs) => {
                 self.replace_jobs(list.index, jobs);
@@ -77,7 +77,7 @@ impl<'a, DB: Backend> EventLoop<'a, DB> {
         }
     }
 
-    fn replace_jobs(&mut self, list: usize, jobs: List<'a, DB>) {
+    fn replace_jobs(&mut self, list: usize, jobs: List<'a>) {
         let Reloaded { changed, left, invalid, has_lost_most } =
             self.catalog.reload(list, jobs, &self.shared.seen);
         if has_lost_most {

@@ -12,10 +12,7 @@ use super::{
     event_loop::{EventLoop, Response},
 };
 use crate::{
-    backend::{
-        Backend,
-        live_names::{MOST_SIGHTINGS, Reporter},
-    },
+    backend::live_names::{MOST_SIGHTINGS, Reporter},
     model::lease::LeaseName,
     plan::{
         conflict::Sighting,
@@ -66,7 +63,7 @@ impl LiveNames {
     }
 }
 
-impl<DB: Backend> EventLoop<'_, DB> {
+impl EventLoop<'_> {
     /// One statement has room for only some leases of a job with many tenants. Both services of a
     /// conflict choose the first by name, so their reports meet.
     pub(super) fn report_live_names(&mut self) {

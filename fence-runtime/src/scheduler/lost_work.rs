@@ -11,10 +11,7 @@ use super::{
     finished::{Expected, Losses},
 };
 use crate::{
-    backend::{
-        Backend,
-        finished::{self, Stored},
-    },
+    backend::finished::{self, Stored},
     error::Error,
 };
 
@@ -28,7 +25,7 @@ pub(super) enum LossCheck {
     InFlight,
 }
 
-impl<DB: Backend> EventLoop<'_, DB> {
+impl EventLoop<'_> {
     pub(super) fn check_for_lost_work(&mut self) {
         let now = self.clock.now().local;
         if !matches!(self.loss_check, LossCheck::AllowedFrom(time) if time <= now) {

@@ -5,11 +5,13 @@
 use std::{
     fmt,
     future::{Future, pending, ready},
+    marker::PhantomData,
     panic::resume_unwind,
     sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 #[cfg(feature = "testing")]
@@ -22,7 +24,6 @@ use self::{
 };
 use crate::{
     backend::Backend,
-    compiled,
     error::Error,
     fence::Fence,
     job::FencedJob,
@@ -34,14 +35,14 @@ mod catalog;
 mod clock;
 mod continuous;
 mod core;
-pub(crate) mod event_loop;
+mod event_loop;
 mod finished;
 mod launch;
 mod lingering;
 mod lists;
 mod live_names;
 mod lost_work;
-pub(crate) mod pass;
+mod pass;
 mod planning;
 mod poll;
 mod reports;
@@ -58,7 +59,7 @@ impl<DB: Backend> Fence<DB> {
     /// Starts to build a scheduler for jobs with `cron`, `every` or `once`, and for continuous
     /// jobs. Run the same one on every replica. See [Schedules](crate::manual::schedules).
     pub fn scheduler<'a>(&self) -> Scheduler<'a, DB> {
-        Scheduler {
+        let setup = Setup {
             shared: self.shared.clone(),
             sources: Vec::new(),
             continuous: Vec::new(),
@@ -66,15 +67,22 @@ impl<DB: Backend> Fence<DB> {
             poll_interval: Duration::from_secs(1),
             reload_interval: Duration::from_secs(60),
             on_given_up: None,
-        }
+        };
+        Scheduler { setup, database: PhantomData }
     }
 }
 
 #[doc = page!("api/Scheduler")]
 #[must_use = "call `spawn()`, `run().await` or `run_due().await`"]
 pub struct Scheduler<'a, DB: Backend> {
-    shared: Arc<Shared<DB>>,
-    sources: Vec<Source<'a, DB>>,
+    setup: Setup<'a>,
+    database: PhantomData<fn() -> DB>,
+}
+
+/// The jobs and options of a scheduler.
+struct Setup<'a> {
+    shared: Arc<Shared>,
+    sources: Vec<Source<'a>>,
     /// The indexes of the sources that have a continuous job.
     continuous: Vec<usize>,
     concurrency: usize,
@@ -98,7 +106,7 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     where
         J: FencedJob<Db = DB> + 'a,
     {
-        self.continuous.push(self.sources.len());
+        self.setup.continuous.push(self.setup.sources.len());
         self.job(move || Continuous(job()))
     }
 
@@ -115,13 +123,13 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
         T: Clone + Send + Sync + 'a,
         J: FencedJob<Db = DB> + 'a,
     {
-        self.sources.push(source::erase(list, job));
+        self.setup.sources.push(source::erase(list, job));
         self
     }
 
     #[doc = page!("api/Scheduler.concurrency")]
     pub fn concurrency(mut self, jobs: usize) -> Self {
-        self.concurrency = jobs.max(1);
+        self.setup.concurrency = jobs.max(1);
         self
     }
 
@@ -131,19 +139,19 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// A due job whose lease is held or paused is checked again after one to ten intervals,
     /// each of at most 5 s. So is the database after a failed query.
     pub fn poll_interval(mut self, interval: Duration) -> Self {
-        self.poll_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
+        self.setup.poll_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
         self
     }
 
     /// How often the lists of [`each`](Self::each) are reloaded: 1 ms to a day. Default: 60 s.
     pub fn reload_interval(mut self, interval: Duration) -> Self {
-        self.reload_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
+        self.setup.reload_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
         self
     }
 
     #[doc = page!("api/Scheduler.on_given_up")]
     pub fn on_given_up(mut self, hook: impl Fn(GivenUp) + Send + Sync + 'static) -> Self {
-        self.on_given_up = Some(Box::new(hook));
+        self.setup.on_given_up = Some(Box::new(hook));
         self
     }
 
@@ -159,23 +167,19 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// # Cancel safety
     /// Dropping the future cancels the running jobs, as for [`Fence::run`].
     pub fn run(self) -> impl Future<Output = ()> + Send + use<'a, DB> {
-        compiled::run_scheduler(self)
-    }
-
-    pub(crate) async fn run_inner(self) {
-        EventLoop::new(self, Mode::Service).run().await;
+        run(self.setup)
     }
 
     #[doc = page!("api/Scheduler.run_due")]
     pub fn run_due(self) -> impl Future<Output = Result<DueRuns, Error>> + Send + use<'a, DB> {
-        compiled::run_due(self)
+        pass::run_due(self.setup)
     }
 
     /// For fence's own simulation: a scheduler that works only during [`Stepped::step`].
     #[cfg(feature = "testing")]
     #[doc(hidden)]
-    pub fn stepped(self) -> Stepped<'a, DB> {
-        Stepped(EventLoop::new(self, Mode::Service))
+    pub fn stepped(self) -> Stepped<'a> {
+        Stepped(EventLoop::new(self.setup, Mode::Service))
     }
 }
 
@@ -189,32 +193,42 @@ impl<DB: Backend> Scheduler<'static, DB> {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn spawn(self) -> JoinHandle<()> {
-        let event_loop = EventLoop::new(self, Mode::Service);
-        tokio::spawn(compiled::run_scheduler_with_tasks(event_loop))
+        let event_loop = EventLoop::new(self.setup, Mode::Service);
+        tokio::spawn(run_with_tasks(event_loop))
     }
 }
 
 /// Runs the loop with a task for each run and each list.
-pub(crate) async fn run_with_tasks<DB: Backend>(mut event_loop: EventLoop<'static, DB>) {
-    let spawn: Spawn<'static, DB> = |work| {
-        // Dropping the set aborts the task.
-        let mut task = JoinSet::new();
-        task.spawn(work);
-        Box::pin(async move {
-            match task.join_next().await.map(|ended| ended.map_err(JoinError::try_into_panic)) {
-                Some(Ok(response)) => response,
-                Some(Err(Ok(panic))) => resume_unwind(panic),
-                // The runtime is shutting down.
-                _ => pending().await,
-            }
-        })
-    };
-    event_loop.spawn = Some(spawn);
-    event_loop.run().await;
+fn run(setup: Setup<'_>) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        EventLoop::new(setup, Mode::Service).run().await;
+    })
+}
+
+fn run_with_tasks(mut event_loop: EventLoop<'static>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let spawn: Spawn<'static> = |work| {
+            // Dropping the set aborts the task.
+            let mut task = JoinSet::new();
+            task.spawn(work);
+            Box::pin(async move {
+                match task.join_next().await.map(|ended| ended.map_err(JoinError::try_into_panic)) {
+                    Some(Ok(response)) => response,
+                    Some(Err(Ok(panic))) => resume_unwind(panic),
+                    // The runtime is shutting down.
+                    _ => pending().await,
+                }
+            })
+        };
+        event_loop.spawn = Some(spawn);
+        event_loop.run().await;
+    })
 }
 
 impl<DB: Backend> fmt::Debug for Scheduler<'_, DB> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scheduler").field("concurrency", &self.concurrency).finish_non_exhaustive()
+        f.debug_struct("Scheduler")
+            .field("concurrency", &self.setup.concurrency)
+            .finish_non_exhaustive()
     }
 }

@@ -6,18 +6,18 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
 use super::{
-    Scheduler,
+    Setup,
     core::{Core, JobId, Key, Mode, Obstacle, State},
     event_loop::EventLoop,
     planning::Candidate,
     source,
 };
 use crate::{
-    backend::Backend,
     error::{Error, ErrorKind},
     limits::PRUNE_TIMEOUT,
     plan::{DueWork, rules::InPass},
@@ -129,22 +129,22 @@ fn count_for(state: State, counts: &mut DueRuns) -> Option<&mut u64> {
     }
 }
 
-pub(crate) async fn run_due<DB: Backend>(
-    mut scheduler: Scheduler<'_, DB>,
-) -> Result<DueRuns, Error> {
-    if !scheduler.continuous.is_empty() {
-        let message = "`run_due` cannot run a continuous job, which never ends. Give that job to a \
-                       scheduler that uses `spawn` or `run`";
-        return Err(Error::new(ErrorKind::Config, message));
-    }
-    scheduler.poll_interval = scheduler.poll_interval.min(POLL_INTERVAL);
-    let mut event_loop = EventLoop::new(scheduler, Mode::Pass);
-    event_loop.reporting.counts = Some(Arc::default());
-    let span = event_loop.shared.telemetry.fence_span();
-    run_and_count(event_loop).instrument(span).await
+pub(super) fn run_due(mut setup: Setup<'_>) -> BoxFuture<'_, Result<DueRuns, Error>> {
+    Box::pin(async move {
+        if !setup.continuous.is_empty() {
+            let message = "`run_due` cannot run a continuous job, which never ends. Give that job \
+                       to a scheduler that uses `spawn` or `run`";
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        setup.poll_interval = setup.poll_interval.min(POLL_INTERVAL);
+        let mut event_loop = EventLoop::new(setup, Mode::Pass);
+        event_loop.reporting.counts = Some(Arc::default());
+        let span = event_loop.shared.telemetry.fence_span();
+        run_and_count(event_loop).instrument(span).await
+    })
 }
 
-async fn run_and_count<DB: Backend>(mut event_loop: EventLoop<'_, DB>) -> Result<DueRuns, Error> {
+async fn run_and_count(mut event_loop: EventLoop<'_>) -> Result<DueRuns, Error> {
     let listed = event_loop.load_lists().await;
     event_loop.begin_pass().await?;
     let ran = event_loop.run_pass().await;
@@ -161,7 +161,7 @@ async fn run_and_count<DB: Backend>(mut event_loop: EventLoop<'_, DB>) -> Result
     Ok(counts)
 }
 
-impl<DB: Backend> EventLoop<'_, DB> {
+impl EventLoop<'_> {
     /// Returns the error of the first list that has failed.
     async fn load_lists(&mut self) -> Result<(), Error> {
         let mut result = Ok(());

@@ -13,7 +13,7 @@ use super::{
     source::Body,
 };
 use crate::{
-    backend::Backend,
+    backend::Dialect,
     error::Error,
     plan::{
         Plan, Step,
@@ -55,7 +55,7 @@ pub(super) struct Plans<'a> {
     rejected: Vec<Key>,
 }
 
-impl<'a, DB: Backend> EventLoop<'a, DB> {
+impl<'a> EventLoop<'a> {
     pub(super) fn plan(&mut self, batch: Vec<ToPlan>) {
         let mut candidates = Vec::new();
         let mut rejected = Vec::new();
@@ -257,28 +257,26 @@ fn fill_gaps(remembered: Vec<Option<Decision>>, read: Vec<Decision>) -> Vec<Deci
 }
 
 /// Whether the server has rejected the query itself, so that a retry would fail too.
-pub(super) fn is_rejection<DB: Backend>(error: &Error) -> bool {
+pub(super) fn is_rejection(dialect: Dialect, error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::Database(_)))
-        && !is_contention::<DB>(error)
-        && !is_lost_response::<DB>(error)
+        && !is_contention(dialect, error)
+        && !is_lost_response(dialect, error)
 }
 
 /// If the server rejects a batch, plans its jobs one by one: the cause may be one job's name.
-async fn decide_apart<DB: Backend>(
-    shared: &Shared<DB>,
-    jobs: &[&Prepared],
-) -> Result<Vec<Decision>, Error> {
+async fn decide_apart(shared: &Shared, jobs: &[&Prepared]) -> Result<Vec<Decision>, Error> {
+    let dialect = shared.dialect();
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
     match decide(shared, jobs, &[]).await {
-        Err(error) if is_rejection::<DB>(&error) => {}
+        Err(error) if is_rejection(dialect, &error) => {}
         decisions => return decisions,
     }
     let mut decisions = Vec::with_capacity(jobs.len());
     for job in jobs {
         match decide(shared, &[job], &[]).await {
-            Err(error) if is_rejection::<DB>(&error) => {
+            Err(error) if is_rejection(dialect, &error) => {
                 decisions.push((Snapshot::default(), Step::Fail(error).into()))
             }
             decision => decisions.extend(decision?),

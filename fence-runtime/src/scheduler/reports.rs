@@ -16,7 +16,6 @@ use super::{
     planning::is_rejection,
 };
 use crate::{
-    backend::Backend,
     error::Error,
     limits::LONGEST_NOTE,
     order::Order,
@@ -74,7 +73,7 @@ impl LogLimit {
     }
 }
 
-impl<DB: Backend> EventLoop<'_, DB> {
+impl EventLoop<'_> {
     /// Logs an error that concerns one key alone.
     pub(super) fn report_rejection(&mut self, key: &Key, error: &Error) {
         let id = key.job();
@@ -241,12 +240,13 @@ impl<DB: Backend> EventLoop<'_, DB> {
 
 /// If the server rejects a batch, stores its amendments one by one and in ASCII: the database's
 /// encoding may lack a character of an error or a name.
-async fn amend_apart<DB: Backend>(
-    shared: &Shared<DB>,
+async fn amend_apart(
+    shared: &Shared,
     amendments: &[(JobId, Amendment)],
 ) -> Result<Vec<bool>, Error> {
+    let dialect = shared.dialect();
     match store(shared, amendments).await {
-        Err(error) if is_rejection::<DB>(&error) => {}
+        Err(error) if is_rejection(dialect, &error) => {}
         are_stored => return are_stored,
     }
     let mut are_stored = Vec::new();
@@ -257,7 +257,7 @@ async fn amend_apart<DB: Backend>(
         // A job that is still invalid is reported again at the next reload.
         let may_drop = amendment != Amendment::Leave;
         match store(shared, &[(key, amendment)]).await {
-            Err(error) if is_rejection::<DB>(&error) => are_stored.push(may_drop),
+            Err(error) if is_rejection(dialect, &error) => are_stored.push(may_drop),
             one => are_stored.extend(one?),
         }
     }
@@ -265,10 +265,7 @@ async fn amend_apart<DB: Backend>(
 }
 
 /// Returns for each amendment whether it is stored. The others must be retried.
-async fn store<DB: Backend>(
-    shared: &Shared<DB>,
-    all: &[(JobId, Amendment)],
-) -> Result<Vec<bool>, Error> {
+async fn store(shared: &Shared, all: &[(JobId, Amendment)]) -> Result<Vec<bool>, Error> {
     let targets = all.iter().map(|(id, _)| Target::new(&id.lease, &id.name, None)).collect();
     let planned = plan_and_save(
         shared,

@@ -1,25 +1,24 @@
 //! A scheduler for fence's own simulation, in which a test sets the database's clock.
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, future::BoxFuture};
 use tokio::time::Instant;
 
 use super::event_loop::{EventLoop, Response};
-use crate::{backend::Backend, compiled};
 
 /// See [`Scheduler::stepped`](super::Scheduler::stepped).
-pub struct Stepped<'a, DB: Backend>(pub(super) EventLoop<'a, DB>);
+pub struct Stepped<'a>(pub(super) EventLoop<'a>);
 
-impl<DB: Backend> Stepped<'_, DB> {
+impl Stepped<'_> {
     /// Loads the lists, polls, and runs all that is due. Cancelling it cancels no job.
-    pub async fn step(&mut self) {
-        compiled::step_scheduler(&mut self.0).await;
+    pub fn step(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.step())
     }
 }
 
-impl<DB: Backend> EventLoop<'_, DB> {
+impl EventLoop<'_> {
     /// Local time passes only as the poll finds the database's clock advanced. So no delay ends
     /// during a step, and the invariants show a lost wake-up before the next poll could hide it.
-    pub(crate) async fn step(&mut self) {
+    async fn step(&mut self) {
         let local = *self.clock.fixed_local.get_or_insert(0);
         for list in &mut self.lists {
             list.next_load = Instant::now();

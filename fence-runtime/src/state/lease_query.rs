@@ -1,17 +1,19 @@
 //! Runs one of fence's own queries on a connection for lease queries, with retries.
 //!
-//! There are about 60 such queries, each with its own argument and result. [`run_query_as`] only
-//! erases those types, so that the retry loop is compiled once for each database.
+//! There are about 60 such queries, each with its own argument and result. The retry loop sees
+//! neither, so that it is compiled once.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::{Instant, sleep};
 
 use super::shared::{database_error, is_lost_response};
 use crate::{
-    backend::{Backend, Errors, Link, Migrations, Sessions, Tables},
-    compiled,
+    backend::{Dialect, Link, Tables},
     connection::{
         budget::is_in_job,
         pool::{Connections, User},
@@ -24,8 +26,7 @@ use crate::{
 const CONTENTION_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A lease query and its arguments. It is a function and not a closure, so that it can be retried.
-pub(crate) type QueryFn<DB, Args, T> =
-    for<'c> fn(&'c mut Link<'c, <DB as Backend>::Protocol>, &'c Args) -> AttemptFuture<'c, T>;
+pub(crate) type QueryFn<Args, T> = for<'c> fn(&'c mut Link<'c>, &'c Args) -> AttemptFuture<'c, T>;
 
 /// The result of one attempt.
 type AttemptFuture<'c, T> = BoxFuture<'c, sqlx::Result<T>>;
@@ -34,52 +35,52 @@ type AttemptFuture<'c, T> = BoxFuture<'c, sqlx::Result<T>>;
 pub(crate) type QueryFuture<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// Runs a quick query, for a caller that has no `Shared`. An error's message starts with `failed`.
-pub(crate) fn run_query<'a, DB: Backend, Args: Send + Sync + 'static, T: Send + 'static>(
-    connections: &'a Arc<Connections<DB>>,
+pub(crate) fn run_query<'a, Args: Send + Sync + 'static, T: Send + 'static>(
+    connections: &'a Arc<Connections>,
     tables: &'a Arc<Tables>,
     failed: &'static str,
     args: Args,
-    query_fn: QueryFn<DB, Args, T>,
+    query_fn: QueryFn<Args, T>,
 ) -> QueryFuture<'a, T> {
     run_query_as(Kind::Quick, connections, tables, failed, args, query_fn)
 }
 
 /// Like [`run_query`], for any [`Kind`] of query.
-pub(crate) fn run_query_as<'a, DB: Backend, Args: Send + Sync + 'static, T: Send + 'static>(
+pub(crate) fn run_query_as<'a, Args: Send + Sync + 'static, T: Send + 'static>(
     kind: Kind,
-    connections: &'a Arc<Connections<DB>>,
+    connections: &'a Arc<Connections>,
     tables: &'a Arc<Tables>,
     failed: &'static str,
     args: Args,
-    query_fn: QueryFn<DB, Args, T>,
+    query_fn: QueryFn<Args, T>,
 ) -> QueryFuture<'a, T> {
-    let query = Arc::new(TypedQuery { args, query_fn });
-    downcast(compiled::lease_query(LeaseQuery { connections, tables, failed, query, kind }))
+    let query = Arc::new(QueryWithOutput { args, query_fn, output: Mutex::new(None) });
+    Box::pin(async move {
+        LeaseQuery { connections, tables, failed, query: query.clone(), kind }.send().await?;
+        let output = query.output.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Ok(output.expect("a successful attempt has stored its output"))
+    })
 }
 
-pub(crate) type AnyOutput = Box<dyn Any + Send>;
-
-trait AnyQuery<DB: Backend>: Send + Sync {
-    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> AttemptFuture<'c, AnyOutput>;
+trait Query: Send + Sync {
+    /// Makes one attempt, and keeps its output.
+    fn run<'c>(&'c self, link: &'c mut Link<'c>) -> AttemptFuture<'c, ()>;
 }
 
-struct TypedQuery<DB: Backend, Args, T> {
+struct QueryWithOutput<Args, T> {
     args: Args,
-    query_fn: QueryFn<DB, Args, T>,
+    query_fn: QueryFn<Args, T>,
+    output: Mutex<Option<T>>,
 }
 
-impl<DB: Backend, Args: Send + Sync, T: Send + 'static> AnyQuery<DB> for TypedQuery<DB, Args, T> {
-    fn run<'c>(&'c self, link: &'c mut Link<'c, DB::Protocol>) -> AttemptFuture<'c, AnyOutput> {
-        erase((self.query_fn)(link, &self.args))
+impl<Args: Send + Sync, T: Send> Query for QueryWithOutput<Args, T> {
+    fn run<'c>(&'c self, link: &'c mut Link<'c>) -> AttemptFuture<'c, ()> {
+        Box::pin(async {
+            let output = (self.query_fn)(link, &self.args).await?;
+            *self.output.lock().unwrap_or_else(PoisonError::into_inner) = Some(output);
+            Ok(())
+        })
     }
-}
-
-fn erase<T: Send + 'static>(future: AttemptFuture<'_, T>) -> AttemptFuture<'_, AnyOutput> {
-    Box::pin(async { Ok(Box::new(future.await?) as AnyOutput) })
-}
-
-fn downcast<T: 'static>(future: QueryFuture<'_, AnyOutput>) -> QueryFuture<'_, T> {
-    Box::pin(async { Ok(*future.await?.downcast().expect("`erase` has boxed this type")) })
 }
 
 /// When a query that got no response is retried.
@@ -94,24 +95,29 @@ pub(crate) enum Kind {
     Report,
 }
 
-pub(crate) struct LeaseQuery<'a, DB: Backend> {
-    connections: &'a Arc<Connections<DB>>,
+struct LeaseQuery<'a> {
+    connections: &'a Arc<Connections>,
     tables: &'a Arc<Tables>,
     /// The start of the error message.
     failed: &'static str,
     /// Shared with each attempt, which finishes in the background if the caller is dropped.
-    query: Arc<dyn AnyQuery<DB>>,
+    query: Arc<dyn Query>,
     kind: Kind,
 }
 
-impl<DB: Backend> LeaseQuery<'_, DB> {
+impl<'a> LeaseQuery<'a> {
+    fn dialect(&self) -> Dialect {
+        self.tables.dialect
+    }
+
     /// A query from a job runs in its own task. Otherwise a few branches that the job no longer
     /// polls could hold all connections for lease queries. An acquire is the exception, because
     /// only its caller would renew the lease.
-    pub(crate) async fn send(self) -> Result<AnyOutput, Error> {
+    fn send(self) -> QueryFuture<'a, ()> {
         if !is_in_job() || self.kind == Kind::Unrepeatable {
-            return self.retry_disconnect().await;
+            return self.retry_disconnect().boxed();
         }
+        let connector = &self.connections.connector;
         let Self { failed, query, kind, .. } = self;
         let connections = self.connections.clone();
         let tables = self.tables.clone();
@@ -120,13 +126,13 @@ impl<DB: Backend> LeaseQuery<'_, DB> {
                 LeaseQuery { connections: &connections, tables: &tables, failed, query, kind };
             request.retry_disconnect().await
         };
-        self.connections.connector.in_own_task(future.boxed()).await
+        connector.in_own_task(future.boxed()).boxed()
     }
 
-    async fn retry_disconnect(self) -> Result<AnyOutput, Error> {
+    async fn retry_disconnect(self) -> Result<(), Error> {
         let may_retry = self.kind != Kind::Unrepeatable;
         match self.retry_conflicts().await {
-            Err(error) if may_retry && is_lost_response::<DB>(&error) => {
+            Err(error) if may_retry && is_lost_response(self.dialect(), &error) => {
                 self.retry_conflicts().await
             }
             result => result,
@@ -134,16 +140,17 @@ impl<DB: Backend> LeaseQuery<'_, DB> {
     }
 
     fn may_concern_old_role(&self, error: &sqlx::Error) -> bool {
-        DB::Protocol::is_denied(error) && self.connections.connector.may_have_changed_role()
+        self.dialect().is_denied(error) && self.connections.connector.may_have_changed_role()
     }
 
-    async fn retry_conflicts(&self) -> Result<AnyOutput, Error> {
+    async fn retry_conflicts(&self) -> Result<(), Error> {
+        let dialect = self.dialect();
         let started = Instant::now();
         let mut was_read_only = false;
         let mut was_denied = false;
         loop {
             let conn = self.connections.take(User::LeaseQuery).await;
-            let mut conn = conn.map_err(|error| database_error::<DB>(self.failed, error))?;
+            let mut conn = conn.map_err(|error| database_error(dialect, self.failed, error))?;
             if self.kind == Kind::Report {
                 conn.assume_alive();
             }
@@ -154,19 +161,19 @@ impl<DB: Backend> LeaseQuery<'_, DB> {
             let attempt = conn.first_request(|mut conn| async move {
                 // `conn` is captured first, so a failure closes it before the query's clean-up.
                 let mut link = conn.link(&tables);
-                let output = query.run(&mut link).await?;
+                query.run(&mut link).await?;
                 conn.finished();
-                Ok(output)
+                Ok(())
             });
             match attempt.await {
-                Ok(output) => return Ok(output),
+                Ok(()) => return Ok(()),
                 // The server has the same timeout, so either side may report it first.
                 Err(_) if self.kind == Kind::Report && sent.elapsed() >= timeout => {
                     let failed = format!("{}, because a query timed out", self.failed);
                     return Err(Error::database(failed, timeout_error(timeout)));
                 }
                 // After a failover, a new connection may reach the new primary.
-                Err(error) if !was_read_only && DB::Protocol::is_read_only(&error) => {
+                Err(error) if !was_read_only && dialect.is_read_only(&error) => {
                     was_read_only = true
                 }
                 // The connection may have a role that the service has replaced.
@@ -175,11 +182,11 @@ impl<DB: Backend> LeaseQuery<'_, DB> {
                     self.connections.discard_idle();
                 }
                 Err(error)
-                    if is_passing::<DB>(&error) && started.elapsed() < CONTENTION_TIMEOUT =>
+                    if is_passing(dialect, &error) && started.elapsed() < CONTENTION_TIMEOUT =>
                 {
                     sleep(jittered(CONTENTION_RETRY_DELAY)).await;
                 }
-                Err(error) => return Err(database_error::<DB>(self.failed, error)),
+                Err(error) => return Err(database_error(dialect, self.failed, error)),
             }
         }
     }
@@ -187,6 +194,6 @@ impl<DB: Backend> LeaseQuery<'_, DB> {
 
 /// Whether a retry may succeed: a row is locked, or another transaction has rolled it back between
 /// two statements.
-fn is_passing<DB: Backend>(error: &sqlx::Error) -> bool {
-    matches!(error, sqlx::Error::RowNotFound) || DB::Protocol::is_contention(error)
+fn is_passing(dialect: Dialect, error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::RowNotFound) || dialect.is_contention(error)
 }

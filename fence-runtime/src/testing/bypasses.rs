@@ -104,7 +104,7 @@ struct Paused<'a, J: FencedJob> {
 
 pub(super) struct Search<'a, J: FencedJob, S, F> {
     subject: Subject<'a, J, S, F>,
-    conn: Hooked<J::Db>,
+    conn: Box<dyn Hooked>,
     /// The fencing token of each lease after the last `setup`.
     tokens: BTreeMap<String, i64>,
 }
@@ -239,16 +239,15 @@ where
         let failed = |error| format!("the guard's commit could not be delayed: {error}");
         let mut trial = self.subject.trial(None).await?;
         trial.injector.hold_commit(commit);
-        held_commit::hold::<DB::Protocol>(&mut self.conn).await.map_err(failed)?;
-        while !held_commit::is_reached::<DB::Protocol>(&mut self.conn).await.map_err(failed)? {
+        held_commit::hold(self.conn.conn()).await.map_err(failed)?;
+        while !held_commit::is_reached(self.conn.conn()).await.map_err(failed)? {
             if timeout(COMMIT_POLL_INTERVAL, trial.finish()).await.is_ok() {
-                held_commit::release::<DB::Protocol>(&mut self.conn).await.map_err(failed)?;
+                held_commit::release(self.conn.conn()).await.map_err(failed)?;
                 return Ok(None);
             }
         }
         let tables = &self.subject.fence.shared.tables;
-        let cutoff =
-            held_commit::finish::<DB::Protocol>(&mut self.conn, tables).await.map_err(failed)?;
+        let cutoff = held_commit::finish(self.conn.conn(), tables).await.map_err(failed)?;
         if cutoff.is_none() || trial.injector.is_committing() {
             drop(trial.finish().await);
             return Ok(None);
@@ -288,7 +287,7 @@ where
 
     async fn contents_until(&mut self, cutoff: Option<Cutoff>) -> Result<Contents, String> {
         let tables = &self.subject.fence.shared.tables;
-        contents::read::<DB::Protocol>(&mut self.conn, tables, &self.subject.exempt, cutoff).await
+        contents::read(self.conn.conn(), tables, &self.subject.exempt, cutoff).await
     }
 }
 

@@ -74,7 +74,7 @@ where
     }
 
     /// Opens a connection beside the service's pool, whose connections a paused job may hold.
-    pub(super) async fn connect(&self) -> Result<Hooked<DB>, String> {
+    pub(super) async fn connect(&self) -> Result<Box<dyn Hooked>, String> {
         let connector = &self.fence.shared.connections.connector;
         let conn = Box::pin(connector.connect(Purpose::Setup, connector.acquire_timeout())).await;
         conn.map_err(|error| error.to_string())

@@ -2,7 +2,6 @@
 
 use crate::{
     backend::Backend,
-    compiled,
     error::{Error, ErrorKind, FromFenceError},
     fence::Fence,
     job::context::FenceCtx,
@@ -12,6 +11,7 @@ use crate::{
         work::Work,
     },
     run::{
+        acquire,
         error::RunError,
         prepared::{Caller, Prepared},
     },
@@ -42,7 +42,7 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: FromFenceError>(
         Work::unnamed(),
         Caller::Run,
     )?;
-    let acquired = compiled::acquire(shared, &job);
+    let acquired = acquire::acquire(shared, &job);
     let holding = acquired.await.map_err(not_acquired)?;
     let ctx = FenceCtx::new(shared.clone(), holding.run().clone(), lease);
     let result = Box::pin(ctx.transaction(body)).await;

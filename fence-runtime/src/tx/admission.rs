@@ -3,7 +3,7 @@
 #[cfg(feature = "testing")]
 use crate::state::injector::Kind;
 use crate::{
-    backend::{Backend, Driver, Errors, Identity, Opening, leases},
+    backend::{Dialect, Identity, Opening, leases},
     error::{Error, ErrorKind},
     run_state::{AdmissionRequest, CUT_SHORT, Refusal, TxEvent, loss::Loss},
     state::{
@@ -26,8 +26,8 @@ pub(crate) enum NotBegun {
 }
 
 /// Precedes the first try.
-pub(super) async fn admit<DB: Backend>(
-    shared: &Shared<DB>,
+pub(super) async fn admit(
+    shared: &Shared,
     ticket: &mut Ticket,
     opening: &Opening,
 ) -> Result<(), Error> {
@@ -43,7 +43,7 @@ pub(super) async fn admit<DB: Backend>(
 }
 
 /// Follows a successful try. A promoted replica may show a lease as held that is known to be lost.
-pub(super) fn confirm<DB: Backend>(shared: &Shared<DB>, ticket: &mut Ticket) -> Result<(), Error> {
+pub(super) fn confirm(shared: &Shared, ticket: &mut Ticket) -> Result<(), Error> {
     if let Some(loss) = shared.seen.earlier_loss(ticket.run()) {
         return Err(rejected(ticket, loss));
     }
@@ -52,12 +52,13 @@ pub(super) fn confirm<DB: Backend>(shared: &Shared<DB>, ticket: &mut Ticket) -> 
 }
 
 /// Returns the job's error, unless another try should follow this many `tries`.
-pub(super) async fn allow_retry<DB: Backend>(
-    shared: &Shared<DB>,
+pub(super) async fn allow_retry(
+    shared: &Shared,
     ticket: &mut Ticket,
     failure: NotBegun,
     tries: usize,
 ) -> Result<(), Error> {
+    let dialect = shared.dialect();
     let run = ticket.run().clone();
     let error = match failure {
         // The run's own completion has released the lease, so the row needs no query.
@@ -75,12 +76,10 @@ pub(super) async fn allow_retry<DB: Backend>(
                 run.id.named_in(Error::database(message, sqlx::Error::BeginFailed))
             }
         },
-        NotBegun::Failed(error)
-            if !DB::Protocol::ONE_WRITER && DB::Protocol::is_contention(&error) =>
-        {
-            not_opened::<DB>(&run.id, error)
+        NotBegun::Failed(error) if !dialect.has_one_writer() && dialect.is_contention(&error) => {
+            not_opened(dialect, &run.id, error)
         }
-        NotBegun::Failed(error) => return Err(not_opened::<DB>(&run.id, error)),
+        NotBegun::Failed(error) => return Err(not_opened(dialect, &run.id, error)),
     };
     if tries < BEGIN_TRIES { Ok(()) } else { Err(error) }
 }
@@ -117,7 +116,7 @@ pub(crate) fn refused(id: &Identity, refusal: Refusal) -> Error {
 }
 
 /// Reads why the fencing check has failed. `None`: this run still holds the lease.
-pub(crate) async fn why_refused<DB: Backend>(shared: &Shared<DB>, id: &Identity) -> Option<Loss> {
+pub(crate) async fn why_refused(shared: &Shared, id: &Identity) -> Option<Loss> {
     let row = shared
         .run_query("", id.name.clone(), |link, name| Box::pin(leases::select(link, Some(name))));
     match row.await {
@@ -130,6 +129,6 @@ pub(crate) async fn why_refused<DB: Backend>(shared: &Shared<DB>, id: &Identity)
     }
 }
 
-pub(super) fn not_opened<DB: Backend>(id: &Identity, error: sqlx::Error) -> Error {
-    id.named_in(database_error::<DB>(NOT_OPENED, error))
+pub(super) fn not_opened(dialect: Dialect, id: &Identity, error: sqlx::Error) -> Error {
+    id.named_in(database_error(dialect, NOT_OPENED, error))
 }

@@ -10,26 +10,28 @@ use futures_util::{
 use sqlx::{Describe, Either, Execute, Executor, Result, SqlStr};
 
 use super::{screen::Screen, silence::Watch, terminal_write::Statement};
-use crate::backend::{Backend, Driver, hidden_sqlx, statement::Dialect};
+use crate::backend::{Backend, Driver, hidden_sqlx, statement::Syntax};
 
-pub(super) struct Watched<DB: Backend, E> {
+pub(super) struct Watched<E> {
     pub(super) inner: E,
-    pub(super) watch: Arc<Watch<DB>>,
+    pub(super) watch: Arc<Watch>,
     pub(super) screen: Screen,
 }
 
-impl<DB: Backend, E> Watched<DB, E> {
-    /// Reading a query's SQL consumes it, so other databases get their query untouched.
-    const IS_SCREENED: bool = matches!(DB::Protocol::DIALECT, Dialect::MySql);
+/// Reading a query's SQL consumes it, so other databases get their query untouched.
+const fn is_screened<DB: Backend>() -> bool {
+    matches!(DB::Driver::SYNTAX, Syntax::MySql)
+}
 
-    fn screened<'q>(&self, query: impl Execute<'q, DB>) -> Result<Statement<DB>> {
+impl<E> Watched<E> {
+    fn screened<'q, DB: Backend>(&self, query: impl Execute<'q, DB>) -> Result<Statement<DB>> {
         let statement = Statement::of(query)?;
         self.screen.check(statement.sql.as_str())?;
         Ok(statement)
     }
 }
 
-impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<DB, E> {
+impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<E> {
     type Database = DB;
 
     fn fetch_many<'e, 'q: 'e, Q: 'q + Execute<'q, DB>>(
@@ -39,7 +41,7 @@ impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<D
     where
         'c: 'e,
     {
-        if !Self::IS_SCREENED {
+        if !const { is_screened::<DB>() } {
             return self.watch.stream(self.inner.fetch_many(query));
         }
         match self.screened(query) {
@@ -55,7 +57,7 @@ impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<D
     where
         'c: 'e,
     {
-        if !Self::IS_SCREENED {
+        if !const { is_screened::<DB>() } {
             return Box::pin(self.watch.future(self.inner.fetch_optional(query)));
         }
         match self.screened(query) {
@@ -83,7 +85,7 @@ impl<'c, DB: Backend, E: Executor<'c, Database = DB>> Executor<'c> for Watched<D
     }
 }
 
-impl<DB: Backend, E: fmt::Debug> fmt::Debug for Watched<DB, E> {
+impl<E: fmt::Debug> fmt::Debug for Watched<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.fmt(f)
     }

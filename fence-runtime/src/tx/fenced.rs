@@ -6,8 +6,6 @@ use sqlx::{Connection, Execute, Executor, Transaction};
 
 use crate::{
     backend::{Backend, Isolation, LeaseAfter, Opening},
-    compiled,
-    connection::timeout::ToTheEnd,
     error::{Error, FromFenceError},
     limits::idle_limit,
     model::lease::{FenceToken, LeaseName, OwnerToken, Untyped},
@@ -96,23 +94,24 @@ impl TxOptions {
 #[doc = page!("api/FencedTx")]
 #[must_use = "a fenced transaction that is dropped writes nothing: `commit` it"]
 pub struct FencedTx<'c, DB: Backend, L = Untyped> {
-    pub(crate) inner: FencedTransaction<DB>,
+    pub(crate) inner: FencedTransaction,
     lease: &'c L,
     /// Invariant, so that a subtype of a lease type counts as another lease.
     invariant: PhantomData<fn(L) -> L>,
+    database: PhantomData<fn() -> DB>,
 }
 
 impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     pub(crate) async fn begin(
-        shared: &Arc<Shared<DB>>,
+        shared: &Arc<Shared>,
         ticket: Ticket,
         lease: &'c L,
         options: TxOptions,
     ) -> Result<Self, Error> {
         let ttl = ticket.run().lease.settings.ttl;
         let opening = options.opening(ttl, shared.isolation, shared.receipts);
-        let inner = compiled::begin(shared, ticket, opening).await?;
-        Ok(Self { inner, lease, invariant: PhantomData })
+        let inner = FencedTransaction::begin(shared, ticket, opening).await?;
+        Ok(Self { inner, lease, invariant: PhantomData, database: PhantomData })
     }
 
     /// The typed lease. If its name is a template, its fields hold the values, such as the tenant.
@@ -149,7 +148,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// On MySQL and MariaDB it [refuses TRUNCATE, DDL and COMMIT](#truncate-and-ddl), after
     /// which the transaction can only be rolled back.
     pub fn executor(&mut self) -> impl Executor<'_, Database = DB> {
-        self.inner.used().executor()
+        self.inner.used().executor::<DB>()
     }
 
     /// The underlying connection, for functions that require a type such as `&mut PgConnection`.
@@ -163,7 +162,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// If the server session ends while the job has this connection, the run loses its lease: fence
     /// cannot interrupt a statement on it.
     pub fn connection(&mut self) -> &mut DB::Connection {
-        self.inner.used().lend()
+        self.inner.used().lend().typed::<DB::Driver>()
     }
 
     /// Lends `part` a [`sqlx::Transaction`], for functions that require one. It is a savepoint of
@@ -263,8 +262,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     }
 
     pub(crate) async fn commit_and(self, lease: LeaseAfter) -> Result<(), Error> {
-        let mut inner = self.inner;
-        ToTheEnd::new(inner.runtime(), compiled::commit(inner, lease)).await
+        self.inner.commit(lease).await
     }
 
     /// Rolls back. If fence detects that the job's own COMMIT has committed part of the
@@ -273,8 +271,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// # Cancel safety
     /// Once polled, the rollback continues in the background.
     pub async fn rollback(self) {
-        let mut inner = self.inner;
-        ToTheEnd::new(inner.runtime(), compiled::roll_back(inner)).await;
+        self.inner.roll_back().await;
     }
 }
 

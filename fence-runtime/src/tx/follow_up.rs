@@ -10,9 +10,7 @@ use tracing::warn;
 
 use super::receipts::until_known;
 use crate::{
-    backend::{
-        Backend, Driver, Identity, Isolation, LeaseAfter, List, Opening, Values, done, leases,
-    },
+    backend::{Dialect, Identity, Isolation, LeaseAfter, List, Opening, Values, done, leases},
     limits::RUN_RELEASE_TIMEOUT,
     state::shared::Shared,
 };
@@ -21,17 +19,18 @@ use crate::{
 const TARGET: &str = "fence_runtime::tx::guard";
 
 /// Takes the updates out of a commit whose isolation level could reject them.
-pub(super) fn take<DB: Backend>(
+pub(super) fn take(
+    dialect: Dialect,
     lease: &mut LeaseAfter,
     id: &Identity,
     opening: &Opening,
 ) -> Option<List> {
-    let has_snapshot = opening.isolation != Isolation::ReadCommitted && !DB::Protocol::ONE_WRITER;
+    let has_snapshot = opening.isolation != Isolation::ReadCommitted && !dialect.has_one_writer();
     if has_snapshot { lease.take_updates(id, opening.isolation) } else { None }
 }
 
 /// Retries through a short outage, so the updates must be safe to repeat.
-pub(super) async fn write<DB: Backend>(shared: &Shared<DB>, id: &Identity, updates: List) {
+pub(super) async fn write(shared: &Shared, id: &Identity, updates: List) {
     let failed = "the run's status could not be updated";
     let write = || {
         let written =
@@ -51,8 +50,8 @@ pub(super) async fn write<DB: Backend>(shared: &Shared<DB>, id: &Identity, updat
 
 /// Follows a completion whose response was lost. If that has committed, this leaves the same rows
 /// as a commit at READ COMMITTED. Otherwise the run's release records the unknown outcome.
-pub(super) async fn write_if_completed<DB: Backend>(
-    shared: &Shared<DB>,
+pub(super) async fn write_if_completed(
+    shared: &Shared,
     id: &Identity,
     session: &Values,
     updates: &List,

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use sqlx::Postgres;
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 
 use crate::{
@@ -78,7 +78,7 @@ pub(crate) struct LentGuard {
 
 /// What the lookup needs.
 struct Pending {
-    shared: Arc<Shared<Postgres>>,
+    shared: Arc<Shared>,
     ticket: Ticket,
     tx_id: String,
     /// What a commit means for the work.
@@ -87,35 +87,37 @@ struct Pending {
 
 impl LentGuard {
     /// Fails if this process already knows that the guard would be rejected.
-    pub(crate) async fn new(
-        shared: &Arc<Shared<Postgres>>,
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
         mut ticket: Ticket,
         options: TxOptions,
         progress: Progress,
-    ) -> Result<Self, Error> {
-        let run = ticket.run().clone();
-        run.id.late.has_receipts.store(true, SeqCst);
-        let opening = options.opening(run.lease.settings.ttl, shared.isolation, true);
-        admission::admit(shared, &mut ticket, &opening).await?;
-        if let Some(loss) = shared.seen.earlier_loss(&run) {
-            // The row names the new owner, unless it was set back.
-            let read = why_refused(shared, &run.id).await.filter(Loss::is_confirmed);
-            return Err(rejected(&mut ticket, read.unwrap_or(loss)));
-        }
-        ticket
-            .admit(AdmissionRequest::Guard(progress))
-            .map_err(|refusal| refused(&run.id, refusal))?;
-        let tx_id = guard::new_tx_id();
-        let settings = shared.connections.job_settings();
-        let completes = progress == Progress::Completed;
-        let sql = guard::sql(&shared.tables, &settings, &run.id, &tx_id, &opening, completes);
-        #[cfg(feature = "testing")]
-        let sql = sql + ticket.hooks.guard_suffix();
-        // A guard may run in a savepoint, so its receipt does not identify the transaction.
-        shared.expect_commit(&run, &Scope::All);
-        let pending = Pending { shared: shared.clone(), ticket, tx_id, progress };
-        let guard = Guard { sql, is_read: false.into() };
-        Ok(Self { guard, pending: Some(pending), runtime: Handle::current() })
+    ) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(async move {
+            let run = ticket.run().clone();
+            run.id.late.has_receipts.store(true, SeqCst);
+            let opening = options.opening(run.lease.settings.ttl, shared.isolation, true);
+            admission::admit(shared, &mut ticket, &opening).await?;
+            if let Some(loss) = shared.seen.earlier_loss(&run) {
+                // The row names the new owner, unless it was set back.
+                let read = why_refused(shared, &run.id).await.filter(Loss::is_confirmed);
+                return Err(rejected(&mut ticket, read.unwrap_or(loss)));
+            }
+            ticket
+                .admit(AdmissionRequest::Guard(progress))
+                .map_err(|refusal| refused(&run.id, refusal))?;
+            let tx_id = guard::new_tx_id();
+            let settings = shared.connections.job_settings();
+            let completes = progress == Progress::Completed;
+            let sql = guard::sql(&shared.tables, &settings, &run.id, &tx_id, &opening, completes);
+            #[cfg(feature = "testing")]
+            let sql = sql + ticket.hooks.guard_suffix();
+            // A guard may run in a savepoint, so its receipt does not identify the transaction.
+            shared.expect_commit(&run, &Scope::All);
+            let pending = Pending { shared: shared.clone(), ticket, tx_id, progress };
+            let guard = Guard { sql, is_read: false.into() };
+            Ok(Self { guard, pending: Some(pending), runtime: Handle::current() })
+        })
     }
 
     /// Returns an error if the closure's own result would mislead the job.

@@ -2,13 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use sqlx::{AssertSqlSafe, Executor};
+use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
     backend::{
-        Backend, Driver, End, LeaseAfter, MAYBE_DEADLOCK, NO_TRANSACTION, Opening, Outcome,
-        Transactions, distribution::Distribution, new_tx_id,
+        Dialect, End, LeaseAfter, MAYBE_DEADLOCK, NO_TRANSACTION, Opening, Outcome, new_tx_id,
     },
     connection::{
         budget::{Access, Closure},
@@ -28,10 +27,10 @@ use crate::{
 };
 
 /// A fenced transaction without its borrow of the context, so that it can end in the background.
-pub(crate) struct FencedTransaction<DB: Backend> {
-    tx: Transaction<DB>,
+pub(crate) struct FencedTransaction {
+    tx: Transaction,
     ticket: Ticket,
-    pub(crate) shared: Arc<Shared<DB>>,
+    pub(crate) shared: Arc<Shared>,
     /// How many savepoints are open, one inside the other.
     pub(crate) savepoints: u32,
     /// Why the transaction can only be rolled back.
@@ -41,39 +40,41 @@ pub(crate) struct FencedTransaction<DB: Backend> {
     used: Instant,
 }
 
-impl<DB: Backend> FencedTransaction<DB> {
-    pub(crate) async fn begin(
-        shared: &Arc<Shared<DB>>,
+impl FencedTransaction {
+    pub(crate) fn begin(
+        shared: &Arc<Shared>,
         mut ticket: Ticket,
         opening: Opening,
-    ) -> Result<Self, Error> {
-        admission::admit(shared, &mut ticket, &opening).await?;
-        let mut tries = 0;
-        let mut begun = loop {
-            tries += 1;
-            let run = ticket.run();
-            let begun = shared.connections.begin(run.id.owner, Access::Transaction, |conn| {
-                begin_on(conn, shared.clone(), Ticket::new(run, Stage::Settling), opening)
-            });
-            let failure = match begun.await {
-                Ok(Some(begun)) => break begun,
-                Ok(None) => NotBegun::Rejected,
-                Err(error) => NotBegun::Failed(error),
+    ) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(async move {
+            admission::admit(shared, &mut ticket, &opening).await?;
+            let mut tries = 0;
+            let mut begun = loop {
+                tries += 1;
+                let run = ticket.run();
+                let begun = shared.connections.begin(run.id.owner, Access::Transaction, |conn| {
+                    begin_on(conn, shared.clone(), Ticket::new(run, Stage::Settling), opening)
+                });
+                let failure = match begun.await {
+                    Ok(Some(begun)) => break begun,
+                    Ok(None) => NotBegun::Rejected,
+                    Err(error) => NotBegun::Failed(error),
+                };
+                admission::allow_retry(shared, &mut ticket, failure, tries).await?;
             };
-            admission::allow_retry(shared, &mut ticket, failure, tries).await?;
-        };
-        if let Err(error) = admission::confirm(shared, &mut ticket) {
-            ToTheEnd::new(begun.tx.runtime(), begun.roll_back()).await;
-            return Err(error);
-        }
-        Ok(Self {
-            tx: begun.hand_over(Some(opening.idle_limit)),
-            ticket,
-            shared: shared.clone(),
-            savepoints: 0,
-            poison: None,
-            opening,
-            used: Instant::now(),
+            if let Err(error) = admission::confirm(shared, &mut ticket) {
+                ToTheEnd::new(begun.tx.runtime(), begun.roll_back()).await;
+                return Err(error);
+            }
+            Ok(Self {
+                tx: begun.hand_over(Some(opening.idle_limit)),
+                ticket,
+                shared: shared.clone(),
+                savepoints: 0,
+                poison: None,
+                opening,
+                used: Instant::now(),
+            })
         })
     }
 
@@ -81,7 +82,7 @@ impl<DB: Backend> FencedTransaction<DB> {
         self.ticket.run()
     }
 
-    pub(crate) fn runtime(&mut self) -> Handle {
+    fn runtime(&mut self) -> Handle {
         self.used = self.tx.last_lent().unwrap_or(self.used);
         self.tx.runtime()
     }
@@ -91,7 +92,7 @@ impl<DB: Backend> FencedTransaction<DB> {
     }
 
     /// The transaction for the job's SQL. From now on, dropping it counts as a lost write.
-    pub(crate) fn used(&mut self) -> &mut Transaction<DB> {
+    pub(crate) fn used(&mut self) -> &mut Transaction {
         self.ticket.advance(TxEvent::Used);
         self.used = Instant::now();
         &mut self.tx
@@ -101,21 +102,27 @@ impl<DB: Backend> FencedTransaction<DB> {
     /// ended it.
     pub(crate) fn idle_for_too_long(&self) -> Option<Duration> {
         let used = self.tx.last_lent().unwrap_or(self.used);
-        let is_too_long = !DB::Protocol::ONE_WRITER && used.elapsed() >= self.opening.idle_limit;
+        let is_too_long =
+            !self.shared.dialect().has_one_writer() && used.elapsed() >= self.opening.idle_limit;
         is_too_long.then_some(self.opening.idle_limit)
     }
 
     /// Runs a statement of fence's own.
     pub(crate) async fn execute(&mut self, sql: String) -> Result<(), Error> {
         self.used = Instant::now();
-        let done = self.tx.executor().execute(AssertSqlSafe(sql.clone())).await;
-        done.map(drop).map_err(|error| {
+        let done = self.tx.execute(&sql).await;
+        done.map_err(|error| {
             self.run().id.named_in(Error::database(format!("`{sql}` failed"), error))
         })
     }
 
-    /// Must not be dropped half-way.
-    pub(crate) async fn commit(mut self, mut lease: LeaseAfter) -> Result<(), Error> {
+    /// The commit continues in the background if its future is dropped.
+    pub(crate) fn commit(mut self, lease: LeaseAfter) -> ToTheEnd<Result<(), Error>> {
+        ToTheEnd::new(self.runtime(), self.send_commit(lease))
+    }
+
+    async fn send_commit(mut self, mut lease: LeaseAfter) -> Result<(), Error> {
+        let dialect = self.shared.dialect();
         let failure = self.tx.watch.failure().map(Failure::reason);
         let poison = self.poison.or(self.tx.reclaim()).or(self.tx.screen.poison());
         if let Err(why) = outcome::before_commit(&mut self.ticket, &lease, poison.or(failure)) {
@@ -124,15 +131,15 @@ impl<DB: Backend> FencedTransaction<DB> {
         }
         let run = self.run().clone();
         let idle = self.idle_for_too_long();
-        let updates = follow_up::take::<DB>(&mut lease, &run.id, &self.opening);
+        let updates = follow_up::take(dialect, &mut lease, &run.id, &self.opening);
 
         let (sent, timeout) = (Instant::now(), self.tx.response_timeout());
         let (mut link, tx_id) = self.tx.parts();
-        let scope = Scope::Commit(DB::Protocol::commit_id(link.session));
+        let scope = Scope::Commit(link.session.commit_id());
         if !self.opening.is_local {
             self.shared.expect_commit(&run, &scope);
         }
-        let commit = DB::Protocol::commit(&mut link, &run.id, &tx_id, &lease);
+        let commit = dialect.commit(&mut link, &run.id, &tx_id, &lease);
         #[cfg(feature = "testing")]
         let commit = self.ticket.hooks.commit(commit);
         let mut end = with_timeout(timeout, commit).await.unwrap_or_else(|error| {
@@ -157,7 +164,7 @@ impl<DB: Backend> FencedTransaction<DB> {
             follow_up::write_if_completed(&self.shared, &run.id, &watch.session, updates).await;
         }
 
-        let hint = disconnect_hint::<DB>(idle, end.error.as_ref());
+        let hint = disconnect_hint(dialect, idle, end.error.as_ref());
         if let Some(remaining) = end.renewed.filter(|_| end.outcome == Outcome::Committed) {
             run.lease.renewed(sent, remaining);
         }
@@ -177,32 +184,37 @@ impl<DB: Backend> FencedTransaction<DB> {
         result
     }
 
-    /// Rolls back at the job's request. Must not be dropped half-way.
-    pub(crate) async fn roll_back(mut self) {
+    /// Rolls back at the job's request, and continues in the background if its future is dropped.
+    pub(crate) fn roll_back(mut self) -> ToTheEnd<()> {
+        ToTheEnd::new(self.runtime(), self.send_rollback())
+    }
+
+    async fn send_rollback(mut self) {
         outcome::before_rollback(&mut self.ticket, self.poison);
         let end = roll_back(self.tx, &self.shared, self.ticket.run()).await;
         // If MySQL shows no sign of an early COMMIT, a deadlock has most likely ended the
         // transaction, and that commits nothing.
-        if DB::Protocol::DETECTS_EARLY_COMMITS || end.is_early || end.why == NO_TRANSACTION {
+        if self.shared.dialect().detects_early_commits()
+            || end.is_early
+            || end.why == NO_TRANSACTION
+        {
             outcome::of_rollback(&mut self.ticket, &end);
         }
         self.ticket.finish().await;
     }
 }
 
-async fn roll_back<DB: Backend>(tx: Transaction<DB>, shared: &Shared<DB>, run: &Run) -> End {
+async fn roll_back(tx: Transaction, shared: &Shared, run: &Run) -> End {
     let tx_id = tx.tx_id.clone();
     check_early_end(tx.roll_back().await, shared, run, &tx_id).await
 }
 
 /// If the transaction had already ended, its receipt shows whether the job has committed it.
-async fn check_early_end<DB: Backend>(
-    end: End,
-    shared: &Shared<DB>,
-    run: &Run,
-    tx_id: &str,
-) -> End {
-    if DB::Protocol::DETECTS_EARLY_COMMITS || !shared.receipts || end.outcome != Outcome::Unknown {
+async fn check_early_end(end: End, shared: &Shared, run: &Run, tx_id: &str) -> End {
+    if shared.dialect().detects_early_commits()
+        || !shared.receipts
+        || end.outcome != Outcome::Unknown
+    {
         return end;
     }
     match receipts::look_up(shared, &run.id, tx_id, None).await.outcome {
@@ -218,15 +230,16 @@ async fn check_early_end<DB: Backend>(
 /// A hint for a disconnect, because not every server reports that it has ended an idle transaction.
 /// `timeout` is the idle timeout, if it was exceeded. On Citus, the hint names a worker that
 /// failed.
-pub(crate) fn disconnect_hint<DB: Backend>(
+pub(crate) fn disconnect_hint(
+    dialect: Dialect,
     timeout: Option<Duration>,
     error: Option<&sqlx::Error>,
 ) -> String {
-    if let Some(worker) = error.and_then(DB::Protocol::failed_worker) {
+    if let Some(worker) = error.and_then(|it| dialect.failed_worker(it)) {
         return format!(" (on Citus worker {worker})");
     }
     match timeout {
-        Some(timeout) if error.is_some_and(is_disconnect::<DB>) => format!(
+        Some(timeout) if error.is_some_and(|it| is_disconnect(dialect, it)) => format!(
             " (the transaction was idle for longer than its `idle_limit`, {timeout:?} here: move \
              slow work out of it)"
         ),
@@ -235,21 +248,22 @@ pub(crate) fn disconnect_hint<DB: Backend>(
 }
 
 /// Returns `None` if the fencing check has failed. Must not be dropped half-way.
-async fn begin_on<DB: Backend>(
-    mut conn: Connection<DB>,
-    shared: Arc<Shared<DB>>,
+async fn begin_on(
+    mut conn: Connection,
+    shared: Arc<Shared>,
     beginning: Ticket,
     opening: Opening,
-) -> Result<Option<Begun<DB>>, sqlx::Error> {
+) -> Result<Option<Begun>, sqlx::Error> {
+    let dialect = shared.dialect();
     let tx_id = new_tx_id();
     let run = beginning.run();
     let link = &mut conn.link(&shared.tables);
-    let Some(session) = DB::Protocol::begin(link, &run.id, &tx_id, &opening).await? else {
+    let Some(session) = dialect.begin(link, &run.id, &tx_id, &opening).await? else {
         return Ok(None);
     };
     let watch = Watch::new(&shared, session, opening.ttl);
     let mut tx = Transaction::new(conn, run.clone(), tx_id, watch);
-    tx.suspension = DB::Protocol::ONE_WRITER.then(|| run.lease.suspend_deadline());
-    tx.screen = Screen::for_writes(DB::Protocol::DIALECT);
+    tx.suspension = dialect.has_one_writer().then(|| run.lease.suspend_deadline());
+    tx.screen = Screen::for_writes(dialect.syntax());
     Ok(Some(Begun { tx, beginning }))
 }

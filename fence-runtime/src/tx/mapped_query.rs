@@ -15,7 +15,6 @@ use sqlx::{Describe, Either, Execute, Executor, IntoArguments, SqlStr, query::Ma
 
 use crate::{
     backend::Backend,
-    compiled,
     error::Error,
     tx::{
         returning::{Fetch, ReturningQuery, UNDECODED},
@@ -64,7 +63,7 @@ impl<'c, DB: Backend> Executor<'c> for WriteExecutor<'c, '_, DB> {
     {
         let statement = statement(query);
         let rows = async move {
-            let (rows, outcome) = match compiled::run_write(self.write, statement, true).await {
+            let (rows, outcome) = match PendingWrite::run(self.write, statement, true).await {
                 Ok((rows, written)) => (rows, Ok(written)),
                 Err(error) => (Vec::new(), Err(error)),
             };

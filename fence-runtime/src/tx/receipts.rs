@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::{
-    backend::{Backend, End, Identity, Values, receipts, steps},
+    backend::{End, Identity, Values, receipts, steps},
     error::Error,
     limits::{LOOKUP_TIMEOUT, jittered},
     state::shared::Shared,
@@ -27,8 +27,8 @@ pub(super) enum Undecided {
 
 /// Looks up how the fenced transaction `tx_id` ended. Its connection must be closed by then.
 /// Without a receipt, the lookup needs the name of its `step` and its server session.
-pub(crate) async fn look_up<DB: Backend>(
-    shared: &Shared<DB>,
+pub(crate) async fn look_up(
+    shared: &Shared,
     id: &Identity,
     tx_id: &str,
     step: Option<(Arc<str>, Values)>,
@@ -57,7 +57,7 @@ pub(crate) async fn look_up<DB: Backend>(
 }
 
 /// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.
-pub(super) async fn spend<DB: Backend>(shared: &Shared<DB>, id: &Identity, tx_id: &str) {
+pub(super) async fn spend(shared: &Shared, id: &Identity, tx_id: &str) {
     if id.late.spend_receipt(tx_id) >= SPENT_BATCH {
         shared.prune(id.clone(), |link, id| Box::pin(receipts::prune_spent(link, id))).await;
     }

@@ -10,7 +10,6 @@ use sqlx::{
 
 use crate::{
     backend::Backend,
-    compiled,
     error::Error,
     tx::{
         lifecycle::FencedTransaction,
@@ -32,7 +31,7 @@ pub struct Returning<'t, DB: Backend, Q> {
 }
 
 impl<'t, DB: Backend, Q: ReturningQuery<DB>> Returning<'t, DB, Q> {
-    pub(super) fn new(tx: &'t mut FencedTransaction<DB>, query: Q) -> Self {
+    pub(super) fn new(tx: &'t mut FencedTransaction, query: Q) -> Self {
         Self { write: PendingWrite::new(tx), query }
     }
 
@@ -158,7 +157,7 @@ async fn fetch<DB: Backend, O>(
     statement: Result<Statement<DB>, Error>,
     decode: fn(DB::Row) -> sqlx::Result<O>,
 ) -> Result<(Vec<O>, Written), Error> {
-    let (rows, written) = compiled::run_write(write, statement, true).await?;
+    let (rows, written) = PendingWrite::run(write, statement, true).await?;
     let rows: sqlx::Result<_> = rows.into_iter().map(decode).collect();
     Ok((rows.map_err(|error| write.failed(UNDECODED, error))?, written))
 }

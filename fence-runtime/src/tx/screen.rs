@@ -6,7 +6,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use crate::backend::statement::{Dialect, transaction_end::ending_keyword};
+use crate::backend::statement::{Syntax, transaction_end::ending_keyword};
 
 /// Checks the statements of one transaction. The default accepts all, as a read does.
 #[derive(Clone, Default)]
@@ -15,8 +15,8 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    pub(super) fn for_writes(dialect: Dialect) -> Self {
-        Self { has_refused: (dialect == Dialect::MySql).then(Arc::default) }
+    pub(super) fn for_writes(syntax: Syntax) -> Self {
+        Self { has_refused: (syntax == Syntax::MySql).then(Arc::default) }
     }
 
     #[cfg_attr(not(feature = "mysql"), allow(dead_code))]

@@ -23,11 +23,7 @@ use futures_util::{
 use tokio::time::sleep;
 
 use crate::{
-    backend::{
-        Backend, Driver, Errors, Tables, Values, hidden_sqlx, idle_time, is_executing,
-        statement::Dialect,
-    },
-    compiled,
+    backend::{Conn, Tables, Values, idle_time, is_executing, statement::Syntax},
     connection::{
         budget::{IdleTimeout, ServerSession},
         pool::Connections,
@@ -72,8 +68,8 @@ impl Failure {
 }
 
 /// Watches the connection of one transaction.
-pub(crate) struct Watch<DB: Backend> {
-    connections: Arc<Connections<DB>>,
+pub(crate) struct Watch {
+    connections: Arc<Connections>,
     pub(super) tables: Arc<Tables>,
     pub(super) session: Values,
     interval: Duration,
@@ -94,8 +90,8 @@ impl Wake for Traffic {
     }
 }
 
-impl<DB: Backend> Watch<DB> {
-    pub(super) fn new(shared: &Shared<DB>, session: Values, ttl: Duration) -> Arc<Self> {
+impl Watch {
+    pub(super) fn new(shared: &Shared, session: Values, ttl: Duration) -> Arc<Self> {
         let (connections, tables) = (shared.connections.clone(), shared.tables.clone());
         let interval = MIN_INTERVAL.max(ttl / 4);
         Arc::new(Self { connections, tables, session, interval, failure: OnceLock::new() })
@@ -104,7 +100,7 @@ impl<DB: Backend> Watch<DB> {
     /// Lets the pool end a deadlock before the server ends this transaction. SQLite ends none.
     pub(super) fn idle_timeout(self: &Arc<Self>, timeout: Duration) -> Option<IdleTimeout> {
         let session = Arc::downgrade(self);
-        (!DB::Protocol::ONE_WRITER).then_some(IdleTimeout { timeout, session })
+        (!self.tables.dialect.has_one_writer()).then_some(IdleTimeout { timeout, session })
     }
 
     /// After a failure, nothing more may be sent on the connection.
@@ -121,11 +117,12 @@ impl<DB: Backend> Watch<DB> {
         self: &Arc<Self>,
         mut response: BoxStream<'e, sqlx::Result<T>>,
     ) -> BoxStream<'e, sqlx::Result<T>> {
-        if DB::Protocol::ONE_WRITER {
+        let dialect = self.tables.dialect;
+        if dialect.has_one_writer() {
             return response;
         }
         let (watch, traffic) = (self.clone(), Arc::<Traffic>::default());
-        let mut silence = compiled::silence(self.clone(), Some(traffic.clone()));
+        let mut silence = self.clone().silence(Some(traffic.clone()));
         let (waker, mut has_failed) = (Waker::from(traffic.clone()), false);
         Box::pin(stream::poll_fn(move |cx| {
             if has_failed {
@@ -135,7 +132,7 @@ impl<DB: Backend> Watch<DB> {
                 traffic.task.register(cx.waker());
                 let next = response.poll_next_unpin(&mut Context::from_waker(&waker));
                 if let Poll::Ready(Some(Err(error))) = &next
-                    && DB::Protocol::is_stuck_on_binds(error)
+                    && dialect.is_stuck_on_binds(error)
                 {
                     watch.fail(Failure::WrongBinds);
                     has_failed = true;
@@ -164,8 +161,8 @@ impl<DB: Backend> Watch<DB> {
     /// bare connection. fence has not seen their errors, so on MySQL sqlx may be stuck as in
     /// [`Failure::WrongBinds`]. Only the idle session shows that, so the checks follow quickly.
     /// A slow network looks the same, so call this only when the whole transaction is ending.
-    pub(super) async fn drain(&self, conn: &mut DB::Connection) {
-        if DB::Protocol::DIALECT != Dialect::MySql {
+    pub(super) async fn drain(&self, conn: &mut Conn) {
+        if conn.dialect().syntax() != Syntax::MySql {
             return;
         }
         let quick = Arc::new(Self {
@@ -176,7 +173,7 @@ impl<DB: Backend> Watch<DB> {
             failure: self.failure.clone(),
         });
         // The error of a statement that the job has dropped does not prevent a rollback.
-        let _ = quick.clone().future(hidden_sqlx::flush(conn)).boxed().await;
+        let _ = quick.clone().future(conn.flush()).boxed().await;
         if let Some(failure) = quick.failure() {
             self.fail(failure);
         }
@@ -184,30 +181,36 @@ impl<DB: Backend> Watch<DB> {
 
     /// Resolves when the session is gone. If a `statement` is known to be waiting, it also resolves
     /// when the session stays idle.
-    pub(crate) async fn silence(self: Arc<Self>, statement: Option<Arc<Traffic>>) {
-        let has_traffic = || statement.as_ref().is_some_and(|it| it.is_seen.swap(false, Relaxed));
-        let (mut idle_checks, mut has_failed) = (0, false);
-        while idle_checks < IDLE_CHECKS {
-            sleep(self.interval).await;
-            if has_traffic() {
-                idle_checks = 0;
-                continue;
-            }
-            // In a task, so that it ends even if the job stops polling its statement.
-            match tokio::spawn(self.clone().check().boxed()).await.ok().flatten() {
-                _ if has_traffic() => idle_checks = 0,
-                Some(None) => break,
-                Some(Some(false)) if statement.is_some() => idle_checks += 1,
-                Some(Some(_)) => idle_checks = 0,
-                // The connection for the check may be silent too.
-                None if !std::mem::replace(&mut has_failed, true) => {
-                    self.connections.discard_idle()
+    pub(crate) fn silence(
+        self: Arc<Self>,
+        statement: Option<Arc<Traffic>>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let has_traffic =
+                || statement.as_ref().is_some_and(|it| it.is_seen.swap(false, Relaxed));
+            let (mut idle_checks, mut has_failed) = (0, false);
+            while idle_checks < IDLE_CHECKS {
+                sleep(self.interval).await;
+                if has_traffic() {
+                    idle_checks = 0;
+                    continue;
                 }
-                None => {}
+                // In a task, so that it ends even if the job stops polling its statement.
+                match tokio::spawn(self.clone().check().boxed()).await.ok().flatten() {
+                    _ if has_traffic() => idle_checks = 0,
+                    Some(None) => break,
+                    Some(Some(false)) if statement.is_some() => idle_checks += 1,
+                    Some(Some(_)) => idle_checks = 0,
+                    // The connection for the check may be silent too.
+                    None if !std::mem::replace(&mut has_failed, true) => {
+                        self.connections.discard_idle()
+                    }
+                    None => {}
+                }
             }
-        }
-        self.fail(Failure::Silent);
-        self.connections.discard_idle();
+            self.fail(Failure::Silent);
+            self.connections.discard_idle();
+        })
     }
 
     /// The result of [`is_executing`], unless the query fails.
@@ -220,7 +223,7 @@ impl<DB: Backend> Watch<DB> {
     }
 }
 
-impl<DB: Backend> ServerSession for Watch<DB> {
+impl ServerSession for Watch {
     fn idle_time(&self) -> BoxFuture<'_, Option<Duration>> {
         let found =
             run_query(&self.connections, &self.tables, "", self.session.clone(), |link, it| {

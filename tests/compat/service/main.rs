@@ -64,7 +64,13 @@ fn scheduler<DB: Backend>(fence: &Fence<DB>) -> Scheduler<'static, DB> {
 struct Replica<DB: Backend> {
     fence: Fence<DB>,
     /// The scheduler between two commands.
+    #[cfg(feature = "tree")]
+    idle: Option<Stepped<'static>>,
+    #[cfg(feature = "tree")]
+    working: Option<JoinHandle<Stepped<'static>>>,
+    #[cfg(not(feature = "tree"))]
     idle: Option<Stepped<'static, DB>>,
+    #[cfg(not(feature = "tree"))]
     working: Option<JoinHandle<Stepped<'static, DB>>>,
 }
 

@@ -15,6 +15,8 @@ mod protect;
 mod run;
 mod schedule;
 mod schema;
+#[path = "../simulation/clock.rs"]
+mod settable_clock;
 #[cfg(feature = "servers")]
 mod statements;
 mod tx;

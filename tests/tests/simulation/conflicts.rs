@@ -45,7 +45,7 @@ fn monthly() -> Work {
 /// A process with a fence of its own.
 struct Process<'s, D: Settable> {
     fence: Fence<D::Db>,
-    scheduler: Stepped<'s, D::Db>,
+    scheduler: Stepped<'s>,
 }
 
 async fn fence<D: Settable>(service: &Service<D>) -> Fence<D::Db> {

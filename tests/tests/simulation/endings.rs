@@ -84,7 +84,7 @@ impl Provider {
         service: &'a Service<D>,
         work: &'a Work,
         has_steps: bool,
-    ) -> Stepped<'a, D::Db> {
+    ) -> Stepped<'a> {
         service.scheduler().job(move || self.job::<D>(LEASE, work, has_steps)).stepped()
     }
 
@@ -101,11 +101,7 @@ impl Provider {
     }
 }
 
-async fn after<D: Settable>(
-    service: &Service<D>,
-    time: Duration,
-    replica: &mut Stepped<'_, D::Db>,
-) {
+async fn after<D: Settable>(service: &Service<D>, time: Duration, replica: &mut Stepped<'_>) {
     service.wait(time).await;
     within("the replica works", replica.step()).await;
     service.fence.released().await;

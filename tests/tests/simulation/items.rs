@@ -55,14 +55,14 @@ impl Payouts {
         self.debits.job::<D>(LEASE, work, self.open.lock().unwrap().1)
     }
 
-    fn replica<D: Settable>(&self, service: &Service<D>) -> Stepped<'_, D::Db> {
+    fn replica<D: Settable>(&self, service: &Service<D>) -> Stepped<'_> {
         let list = || ready(anyhow::Ok(self.open.lock().unwrap().0.clone()));
         service.scheduler().each(list, |id| self.job::<D>(id)).stepped()
     }
 }
 
 /// Items that met on their lease wait for up to two seconds.
-async fn work<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_, D::Db>) {
+async fn work<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_>) {
     for _ in 0..3 {
         service.wait(Duration::from_secs(3)).await;
         replica.step().await;

@@ -42,7 +42,7 @@ const NONE: [&str; 0] = [];
 fn replica<'s, D: Settable>(
     service: &'s Service<D>,
     job: impl Fn() -> Bill<D> + Send + Sync + 's,
-) -> Stepped<'s, D::Db> {
+) -> Stepped<'s> {
     service.scheduler().reload_interval(DAY * 1000).job(job).stepped()
 }
 
@@ -50,7 +50,7 @@ fn replica<'s, D: Settable>(
 async fn after<D: Settable>(
     time: Duration,
     service: &Service<D>,
-    replica: &mut Stepped<'_, D::Db>,
+    replica: &mut Stepped<'_>,
 ) -> Vec<String> {
     service.wait(time).await;
     // An acquire that finds its plan outdated releases the lease in the background.

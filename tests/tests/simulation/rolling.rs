@@ -32,7 +32,7 @@ fn bill(name: &str, cron: &str) -> Work {
     Work::cron(cron, "UTC").name(name).required(true).max_attempts(1)
 }
 
-async fn step<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_, D::Db>) {
+async fn step<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_>) {
     service.wait(Duration::from_secs(1)).await;
     within("the replica works", replica.step()).await;
     service.fence.released().await;
@@ -42,7 +42,7 @@ async fn step<D: Settable>(service: &Service<D>, replica: &mut Stepped<'_, D::Db
 async fn replicas<D: Settable, const N: usize>(
     service: &Service<D>,
     works: [Work; N],
-) -> [Stepped<'_, D::Db>; N] {
+) -> [Stepped<'_>; N] {
     let start = |work: Work| service.scheduler().job(move || service.job(LEASE, work.clone()));
     let mut replicas = works.map(|work| start(work).stepped());
     for replica in &mut replicas {
@@ -52,7 +52,7 @@ async fn replicas<D: Settable, const N: usize>(
 }
 
 /// At 01:30, the hourly replica has billed 01:00 and has stopped. Returns the daily one.
-async fn deploy<D: Settable>(service: &Service<D>) -> Stepped<'_, D::Db> {
+async fn deploy<D: Settable>(service: &Service<D>) -> Stepped<'_> {
     let works = ["0 * * * *", "0 12 * * *"].map(|cron| bill("old", cron));
     let [mut old, new] = replicas(service, works).await;
     service.wait(HOUR).await;
@@ -68,7 +68,7 @@ fn rivals() -> [Work; 3] {
 }
 
 /// A fence that has both names would take them for two jobs.
-async fn start_process<D: Settable>(service: &Service<D>, work: Work) -> Stepped<'_, D::Db> {
+async fn start_process<D: Settable>(service: &Service<D>, work: Work) -> Stepped<'_> {
     let fence = service.db.builder(service.pool.clone()).default_ttl(DAY).build().await.unwrap();
     let mut replica = fence.scheduler().job(move || service.job(LEASE, work.clone())).stepped();
     step(service, &mut replica).await;

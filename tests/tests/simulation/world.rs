@@ -7,7 +7,7 @@ use std::{
 };
 
 use fence_runtime::{
-    Admin, Backend, Fence, LeaseName, Stepped,
+    Admin, Fence, LeaseName, Stepped,
     admin::{CancelOutcome, Health, LeaseReport, Selector, UnfinishedQuery},
 };
 use fence_tests::{parked::HOUR, stepper::within};
@@ -40,7 +40,7 @@ pub struct World<D: Settable> {
     /// Without and with history, for each replica.
     fences: Vec<[Fence<D::Db>; 2]>,
     pub second_service: Fence<D::Db>,
-    pub schedulers: [Option<Stepped<'static, D::Db>>; REPLICAS],
+    pub schedulers: [Option<Stepped<'static>>; REPLICAS],
     pub generation: i64,
     pub stage: Arc<Mutex<Option<Stage>>>,
     pub hangs: Arc<Notify>,
@@ -54,7 +54,7 @@ pub fn seconds(time: SystemTime) -> i64 {
 }
 
 /// Keeps polling a scheduler whose run hangs: a query in flight may hold SQLite's write lock.
-async fn beside<DB: Backend>(scheduler: &mut Stepped<'static, DB>, action: impl Future) {
+async fn beside(scheduler: &mut Stepped<'static>, action: impl Future) {
     let polling = async {
         scheduler.step().await;
         pending::<()>().await;

@@ -79,11 +79,11 @@ impl<D: Settable> Service<D> {
     }
 
     /// A scheduler whose items stay listed, after it has planned and run them.
-    async fn replica(&self, items: &[Work]) -> Stepped<'_, D::Db> {
+    async fn replica(&self, items: &[Work]) -> Stepped<'_> {
         self.replica_on(&self.fence, items).await
     }
 
-    async fn replica_on(&self, fence: &Fence<D::Db>, items: &[Work]) -> Stepped<'_, D::Db> {
+    async fn replica_on(&self, fence: &Fence<D::Db>, items: &[Work]) -> Stepped<'_> {
         let items = items.to_vec();
         let list = move || ready(anyhow::Ok(items.clone()));
         let mut replica = fence.scheduler().each(list, |work| self.job(work)).stepped();
@@ -92,13 +92,13 @@ impl<D: Settable> Service<D> {
     }
 
     /// Reloads once a minute.
-    async fn reload(&self, replica: &mut Stepped<'_, D::Db>, times: usize) {
+    async fn reload(&self, replica: &mut Stepped<'_>, times: usize) {
         for _ in 0..times {
             self.step(replica, 60).await;
         }
     }
 
-    async fn step(&self, replica: &mut Stepped<'_, D::Db>, seconds: i64) {
+    async fn step(&self, replica: &mut Stepped<'_>, seconds: i64) {
         self.db.move_clock(&self.now, seconds).await;
         within("the replica works", replica.step()).await;
         self.fence.released().await;

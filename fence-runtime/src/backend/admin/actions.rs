@@ -1,8 +1,8 @@
 //! Records operator actions in the history.
 
-use super::{Select, Sql, Tables, Write};
+use super::{Select, Tables, Write};
 use crate::{
-    backend::{List, Note, columns::constant_table, values},
+    backend::{Dialect, List, Note, columns::constant_table, values},
     model::{lease::LeaseName, status_names::HistoryOutcome},
 };
 
@@ -22,14 +22,14 @@ pub(crate) struct Action {
 
 impl Action {
     /// Matches its history entry `h`.
-    pub(super) fn is_entry<P: Sql>(&self) -> String {
-        let (lease, id) = (P::key(self.lease.as_str()), P::key(&self.id));
+    pub(super) fn is_entry(&self, dialect: Dialect) -> String {
+        let (lease, id) = (dialect.key(self.lease.as_str()), dialect.key(&self.id));
         format!("h.lease_name = {lease} AND h.fence_token = 0 AND h.id = {id}")
     }
 }
 
 /// Inserts the entries that meet a condition on their alias `v`. It is safe to repeat.
-pub(super) fn insert<P: Sql>(tables: &Tables, actions: &[Action], condition: &str) -> String {
+pub(super) fn insert(tables: &Tables, actions: &[Action], condition: &str) -> String {
     let columns = "lease_name id job work_key request_id due_at outcome holder detail retention";
     let rows = actions.iter().map(|it| {
         values!(
@@ -46,24 +46,21 @@ pub(super) fn insert<P: Sql>(tables: &Tables, actions: &[Action], condition: &st
             outcome, holder, detail, {now}, {now} + retention \
          FROM {} WHERE {condition} AND NOT EXISTS (SELECT 1 FROM {history} h \
             WHERE h.lease_name = v.lease_name AND h.fence_token = 0 AND h.id = v.id)",
-        constant_table::<P>(&Vec::from_iter(columns.split(' ')), rows),
+        constant_table(tables.dialect, &Vec::from_iter(columns.split(' ')), rows),
         history = tables.history(),
-        now = P::NOW
+        now = tables.dialect.now()
     )
 }
 
-pub(crate) fn record<P: Sql>(tables: &Tables, action: Action) -> Write<P> {
-    Write { sql: List::text(insert::<P>(tables, &[action], "1 = 1")), decode: |_| Ok(()) }
+pub(crate) fn record(tables: &Tables, action: Action) -> Write {
+    Write { sql: List::text(insert(tables, &[action], "1 = 1")), decode: |_| Ok(()) }
 }
 
 /// Whether a job has had this name on this lease, or on any.
-pub(crate) fn find_job<P: Sql>(
-    tables: &Tables,
-    lease: Option<&LeaseName>,
-    job: &str,
-) -> Select<P, ()> {
-    let lease = lease.map(|lease| format!(" AND lease_name = {}", P::key(lease.as_str())));
-    let is_job = format!("job = {}{}", P::key(job), lease.unwrap_or_default());
+pub(crate) fn find_job(tables: &Tables, lease: Option<&LeaseName>, job: &str) -> Select<()> {
+    let lease =
+        lease.map(|lease| format!(" AND lease_name = {}", tables.dialect.key(lease.as_str())));
+    let is_job = format!("job = {}{}", tables.dialect.key(job), lease.unwrap_or_default());
     let sql = format!(
         "SELECT 1 FROM (SELECT 1 AS one) one \
          WHERE EXISTS (SELECT 1 FROM {} WHERE is_shared IN (0, 1) AND {is_job}) \

@@ -1,15 +1,15 @@
 //! The option `delay` in reports, as SQL over a schedule row `s`, its delay `y` and a work row `w`.
 //! While no job has a delay, reports leave its table out.
 
-use super::{Select, Sql, Tables, by_key, health::Clock, look_up};
+use super::{Select, Tables, by_key, health::Clock, look_up};
 
 /// Follows `s` in `FROM`. The other functions of this file need it.
-pub(super) fn join<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+pub(super) fn join(tables: &Tables, clock: &Clock) -> String {
     if !clock.has_delays {
         return String::new();
     }
     let condition = "y.lease_name = s.lease_name AND y.schedule_id = s.schedule_id";
-    look_up::<P>(tables.delays(), "y", "start_delay", condition)
+    look_up(tables.dialect, tables.delays(), "y", "start_delay", condition)
 }
 
 /// In microseconds; 0 for a job without a delay.
@@ -41,7 +41,7 @@ pub(super) fn waits_until(clock: &Clock) -> String {
 }
 
 /// Whether `w` is its schedule's latest period whose delay has passed.
-pub(super) fn is_latest_due<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+pub(super) fn is_latest_due(tables: &Tables, clock: &Clock) -> String {
     if !clock.has_delays {
         return "w.work_key = s.last_key".to_owned();
     }
@@ -52,14 +52,14 @@ pub(super) fn is_latest_due<P: Sql>(tables: &Tables, clock: &Clock) -> String {
                 AND o.previous_key = w.work_key AND o.attempts = 0 AND o.has_steps = 0 \
                 AND o.period_end > {} - y.start_delay) END",
         waits_until(clock),
-        by_key::<P>(tables.work(), "o"),
+        by_key(tables.dialect, tables.work(), "o"),
         clock.now
     )
 }
 
 /// When the next period of `s` may start. A period that has ended and waits for its delay has a
 /// row, and `next_due_at` is already past it.
-pub(super) fn next_start<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+pub(super) fn next_start(tables: &Tables, clock: &Clock) -> String {
     if !clock.has_delays {
         return "s.next_due_at".to_owned();
     }
@@ -68,12 +68,12 @@ pub(super) fn next_start<P: Sql>(tables: &Tables, clock: &Clock) -> String {
             WHERE o.lease_name = s.lease_name AND o.schedule_id = s.schedule_id \
             AND o.ordinal IS NOT NULL AND o.state = 'waiting' AND o.owner_token IS NULL) \
             + y.start_delay, s.next_due_at + {})",
-        by_key::<P>(tables.work(), "o"),
+        by_key(tables.dialect, tables.work(), "o"),
         length(clock)
     )
 }
 
 /// A row if any job has a delay.
-pub(crate) fn any<P: Sql>(tables: &Tables) -> Select<P, ()> {
+pub(crate) fn any(tables: &Tables) -> Select<()> {
     Select { sql: format!("SELECT 1 FROM {} LIMIT 1", tables.delays()), decode: |_| Ok(()) }
 }

@@ -2,7 +2,7 @@
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
 use super::{
-    Select, Sql, Tables,
+    Select, Tables,
     health::{self, Clock, Work, is_not_done},
     unfinished::{Filter, Position, following},
 };
@@ -28,27 +28,27 @@ pub(crate) enum Units {
     OpenAt(i64),
 }
 
-fn is_failing<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> String {
-    format!("{} AND {}", filter.is_failing::<P>(tables, clock), is_not_done(tables))
+fn is_failing(tables: &Tables, clock: &Clock, filter: &Filter) -> String {
+    format!("{} AND {}", filter.is_failing(tables, clock), is_not_done(tables))
 }
 
-pub(crate) fn count<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, u64> {
-    let rows = filter.rows_where::<P>(tables, clock, &is_failing::<P>(tables, clock, filter));
+pub(crate) fn count(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<u64> {
+    let rows = filter.rows_where(tables, clock, &is_failing(tables, clock, filter));
     Select { sql: format!("SELECT COUNT(*) AS n FROM {rows}"), decode: |row| row.count("n") }
 }
 
-pub(crate) fn attempts<P: Sql>(
+pub(crate) fn attempts(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     units: Units,
     after: Option<&Position>,
     limit: usize,
-) -> Select<P, Attempts> {
-    let Work { is_running, is_delayed, is_hung, .. } = health::of_work::<P>(tables, clock);
+) -> Select<Attempts> {
+    let Work { is_running, is_delayed, is_hung, .. } = health::of_work(tables, clock);
     let is_open = "w.state IN ('waiting', 'running')";
     let is_selected = match units {
-        Units::Failing => is_failing::<P>(tables, clock, filter),
+        Units::Failing => is_failing(tables, clock, filter),
         Units::OpenAt(time) => format!(
             "({is_open} OR w.updated_at >= {time}) AND (w.state = 'dismissed' OR w.cause IS NULL) \
              AND {}",
@@ -62,9 +62,9 @@ pub(crate) fn attempts<P: Sql>(
             CASE WHEN {is_hung} THEN 1 ELSE 0 END AS is_hung, \
             CASE WHEN w.request_id IS NOT NULL THEN w.forgiven_attempts END AS requested_after, \
             {} AS obstacle FROM {}{} ORDER BY w.lease_name, w.work_key LIMIT {limit}",
-        health::work_obstacle::<P>(tables, clock),
-        filter.rows_where::<P>(tables, clock, &is_selected),
-        following::<P>(after)
+        health::work_obstacle(tables, clock),
+        filter.rows_where(tables, clock, &is_selected),
+        following(tables.dialect, after)
     );
     Select {
         sql,

@@ -1,7 +1,7 @@
 //! The latest failure of each job, for its row.
 
 use super::{
-    Select, Sql, Tables, delays,
+    Select, Tables, delays,
     health::{self, Clock, FAILING, IS_RETIRED, Work, is_shown},
     join,
     unfinished::Filter,
@@ -28,17 +28,16 @@ pub(super) fn is_failure(outcome: &str) -> String {
 
 /// For each of up to `limit` jobs, the work whose attempt has failed last. With `times`, it only
 /// examines the rows that have changed at one of those, which is much quicker.
-pub(crate) fn of_jobs<P: Sql>(
+pub(crate) fn of_jobs(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     times: Option<&[i64]>,
     limit: usize,
-) -> Select<P, FailedWork> {
-    let Work { last_error: outcome, retry_at, is_running, .. } =
-        health::of_work::<P>(tables, clock);
-    let from = health::work::<P>(tables, clock);
-    let mut scope = filter.scope::<P>(tables, clock, "w");
+) -> Select<FailedWork> {
+    let Work { last_error: outcome, retry_at, is_running, .. } = health::of_work(tables, clock);
+    let from = health::work(tables, clock);
+    let mut scope = filter.scope(tables, clock, "w");
     if let Some(times) = times {
         scope = format!("w.updated_at IN ({}) AND {scope}", join(times.iter().map(i64::to_string)));
     }
@@ -51,14 +50,14 @@ pub(crate) fn of_jobs<P: Sql>(
         is_shown(tables)
     );
     let next_start =
-        format!("CASE WHEN s.state = 'active' THEN {} END", delays::next_start::<P>(tables, clock));
+        format!("CASE WHEN s.state = 'active' THEN {} END", delays::next_start(tables, clock));
     let sql = format!(
         "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at, {} AS next_start, \
             CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running FROM {from} \
          JOIN ({ranked}) r ON r.lease_name = w.lease_name AND r.work_key = w.work_key \
          WHERE r.place = 1 LIMIT {limit}",
         WorkRow::selected(),
-        P::to_integer(&next_start)
+        tables.dialect.to_integer(&next_start)
     );
     Select {
         sql,
@@ -75,16 +74,17 @@ pub(crate) fn of_jobs<P: Sql>(
 }
 
 /// The error of a lease whose failure no work row reports. There is no row if it has recovered.
-pub(crate) fn of_lease<P: Sql>(tables: &Tables, clock: &Clock, lease: &str) -> Select<P, String> {
+pub(crate) fn of_lease(tables: &Tables, clock: &Clock, lease: &str) -> Select<String> {
+    let dialect = tables.dialect;
     let sql = format!(
         "SELECT CASE WHEN {} BETWEEN 1 AND {} THEN 'lost' ELSE {} END AS outcome \
          FROM {} l WHERE l.lease_name = {} AND {} = {FAILING}",
-        P::micros("l.leased_until"),
+        dialect.micros("l.leased_until"),
         clock.now,
-        P::bytewise("l.outcome"),
+        dialect.bytewise("l.outcome"),
         tables.leases(),
-        P::key(lease),
-        health::of_lease::<P>(tables, clock)
+        dialect.key(lease),
+        health::of_lease(tables, clock)
     );
     Select { sql, decode: |row| row.text("outcome") }
 }

@@ -1,6 +1,6 @@
 //! Pages of the history. Its indexes serve time and lease; other filters scan along them.
 
-use super::{Select, Sql, Tables, columns, health::Clock, join, starts_with, status::NameFilter};
+use super::{Select, Tables, columns, health::Clock, join, starts_with, status::NameFilter};
 use crate::model::status_names::HistoryOutcome;
 
 #[derive(Clone, Debug, Default)]
@@ -48,16 +48,18 @@ impl Filter {
     }
 
     /// The range of an index, to follow `FROM`.
-    fn range<P: Sql>(&self, tables: &Tables) -> String {
+    fn range(&self, tables: &Tables) -> String {
         let cursor = self.before.as_ref().map(|it| it.started_at.saturating_add(1));
         let (index, lease) = match &self.lease {
-            Some(lease) => ("by_lease", format!(" AND h.lease_name = {}", P::key(lease))),
+            Some(lease) => {
+                ("by_lease", format!(" AND h.lease_name = {}", tables.dialect.key(lease)))
+            }
             None => ("by_time", String::new()),
         };
         format!(
             "{} h{} WHERE h.started_at >= {} AND h.started_at < {}{lease}",
             tables.history(),
-            P::force_index(index),
+            tables.dialect.force_index(index),
             self.since.unwrap_or(0),
             self.until.into_iter().chain(cursor).min().unwrap_or(i64::MAX)
         )
@@ -65,33 +67,34 @@ impl Filter {
 }
 
 /// The start time of the entry that follows the newest `size` in the range, if there is one.
-pub(crate) fn slice_start<P: Sql>(tables: &Tables, filter: &Filter, size: usize) -> Select<P, i64> {
+pub(crate) fn slice_start(tables: &Tables, filter: &Filter, size: usize) -> Select<i64> {
     let sql = format!(
         "SELECT h.started_at AS started_at FROM {} ORDER BY 1 DESC LIMIT 1 OFFSET {size}",
-        filter.range::<P>(tables)
+        filter.range(tables)
     );
     Select { sql, decode: |row| row.int("started_at") }
 }
 
 /// The end of each job's latest success in the range, on the leases that `names` selects.
-pub(crate) fn successes<P: Sql>(
+pub(crate) fn successes(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     names: &NameFilter,
-) -> Select<P, (String, Option<i64>)> {
+) -> Select<(String, Option<i64>)> {
     let sql = format!(
         "SELECT h.job AS job, MAX(h.ended_at) AS ended_at FROM {} \
          AND h.outcome = 'succeeded' AND {} GROUP BY h.job",
-        filter.range::<P>(tables),
-        names.on::<P>(tables, clock, "h.lease_name", None)
+        filter.range(tables),
+        names.on(tables, clock, "h.lease_name", None)
     );
     Select { sql, decode: |row| Ok((row.text("job")?, row.opt_int("ended_at")?)) }
 }
 
 /// The outcome and end of `h`. For a run that has recorded neither, they follow from its lease row.
-fn ending<P: Sql>(tables: &Tables, now: i64) -> (String, String) {
-    let (until, ended_at) = (P::micros("l.leased_until"), P::micros("l.ended_at"));
+fn ending(tables: &Tables, now: i64) -> (String, String) {
+    let dialect = tables.dialect;
+    let (until, ended_at) = (dialect.micros("l.leased_until"), dialect.micros("l.ended_at"));
     // A revocation clears the owner token.
     let own_row = format!(
         "FROM {} l WHERE l.lease_name = h.lease_name AND (l.owner_token = h.id \
@@ -105,7 +108,7 @@ fn ending<P: Sql>(tables: &Tables, now: i64) -> (String, String) {
         "COALESCE(h.outcome, (SELECT CASE WHEN {until} > {now} THEN 'running' WHEN {until} = 0 \
          AND l.outcome IN ('succeeded', 'dropped', 'postponed', 'revoked', 'superseded') \
          THEN {} END {own_row}), 'lost')",
-        P::bytewise("l.outcome")
+        dialect.bytewise("l.outcome")
     );
     let end = format!(
         "CASE WHEN h.outcome IS NOT NULL THEN h.ended_at ELSE (SELECT \
@@ -115,20 +118,21 @@ fn ending<P: Sql>(tables: &Tables, now: i64) -> (String, String) {
     (outcome, end)
 }
 
-pub(crate) fn entries<P: Sql>(
+pub(crate) fn entries(
     tables: &Tables,
     filter: &Filter,
     now: i64,
     limit: usize,
-) -> Select<P, HistoryRow> {
-    let (outcome, ended_at) = ending::<P>(tables, now);
-    let mut tests = vec![filter.range::<P>(tables)];
+) -> Select<HistoryRow> {
+    let dialect = tables.dialect;
+    let (outcome, ended_at) = ending(tables, now);
+    let mut tests = vec![filter.range(tables)];
     for (column, value) in
         [("job", &filter.job), ("work_key", &filter.work_key), ("request_id", &filter.request_id)]
     {
-        tests.extend(value.iter().map(|value| format!("h.{column} = {}", P::key(value))));
+        tests.extend(value.iter().map(|value| format!("h.{column} = {}", dialect.key(value))));
     }
-    tests.extend(filter.work_key_prefix.iter().map(|it| starts_with::<P>("h.work_key", it)));
+    tests.extend(filter.work_key_prefix.iter().map(|it| starts_with(dialect, "h.work_key", it)));
     if !filter.outcomes.is_empty() {
         let wanted = join(filter.outcomes.iter().map(|outcome| format!("'{outcome}'")));
         tests.push(format!("{outcome} IN ({wanted})"));
@@ -137,8 +141,8 @@ pub(crate) fn entries<P: Sql>(
         tests.push(format!(
             "(h.started_at <> {started_at} \
              OR (h.lease_name, h.fence_token, h.id) < ({}, {token}, {}))",
-            P::key(lease),
-            P::key(id)
+            dialect.key(lease),
+            dialect.key(id)
         ));
     }
     let sql = format!(

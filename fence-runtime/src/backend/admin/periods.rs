@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use self::KeyState::{Done, Failed, Running, Unfinished, Waiting};
 use super::{
-    Row, Select, Sql, Tables, delays,
+    Row, Select, Tables, delays,
     health::{self, Clock, Work, is_shown},
     join,
     unfinished::Filter,
@@ -37,7 +37,7 @@ pub(crate) enum KeyState {
     Waiting,
 }
 
-fn decode<P: Sql>(row: &Row<P>) -> Result<KeyCount, sqlx::Error> {
+fn decode(row: &Row) -> Result<KeyCount, sqlx::Error> {
     let number = row.int("state")?;
     let state = [Running, Failed, Unfinished, Waiting].into_iter().find(|it| *it as i64 == number);
     Ok(KeyCount {
@@ -57,21 +57,17 @@ pub(crate) struct ScheduleCount {
 }
 
 /// The commonest valid schedules.
-pub(crate) fn schedules<P: Sql>(
-    tables: &Tables,
-    clock: &Clock,
-    filter: &Filter,
-) -> Select<P, ScheduleCount> {
+pub(crate) fn schedules(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<ScheduleCount> {
     let sql = format!(
         "SELECT s.schedule AS schedule, COUNT(*) AS n, {} AS shortest, {} AS longest \
          FROM {} s{} WHERE {} \
          AND s.state NOT IN ('rejected', 'damaged') AND s.schedule IS NOT NULL \
          GROUP BY s.schedule ORDER BY 2 DESC, 1 LIMIT 2",
-        P::to_integer(&format!("MIN({})", delays::length(clock))),
-        P::to_integer(&format!("MAX({})", delays::length(clock))),
+        tables.dialect.to_integer(&format!("MIN({})", delays::length(clock))),
+        tables.dialect.to_integer(&format!("MAX({})", delays::length(clock))),
         tables.schedules(),
-        delays::join::<P>(tables, clock),
-        filter.scope::<P>(tables, clock, "s")
+        delays::join(tables, clock),
+        filter.scope(tables, clock, "s")
     );
     Select {
         sql,
@@ -86,13 +82,13 @@ pub(crate) fn schedules<P: Sql>(
 }
 
 /// The queries for the keys from `first` on.
-pub(crate) fn keys<P: Sql>(
+pub(crate) fn keys(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     first: &str,
-) -> [Select<P, KeyCount>; 2] {
-    let (schedules, first) = (tables.schedules(), P::key(first));
+) -> [Select<KeyCount>; 2] {
+    let (schedules, first) = (tables.schedules(), tables.dialect.key(first));
     let [done, running, failed, unfinished, waiting] =
         [Done, Running, Failed, Unfinished, Waiting].map(|it| it as u8);
     // The limit keeps the subquery from running once for each record.
@@ -105,11 +101,11 @@ pub(crate) fn keys<P: Sql>(
             FROM {schedules} s WHERE {} LIMIT {}) j \
          JOIN {} d ON d.lease_name = j.lease_name AND d.work_key >= {first} AND d.work_key < ':' \
          WHERE d.work_key LIKE '____-__-__T%' GROUP BY d.work_key, j.shared",
-        filter.scope::<P>(tables, clock, "s"),
+        filter.scope(tables, clock, "s"),
         i32::MAX,
         tables.done()
     );
-    let Work { is_running, is_listed, .. } = health::of_work::<P>(tables, clock);
+    let Work { is_running, is_listed, .. } = health::of_work(tables, clock);
     let is_postponed = transitions::is_postponed("w.");
     let is_waiting = format!("w.state = 'waiting' AND {} IS NULL", delays::waits_until(clock));
     let open = format!(
@@ -122,8 +118,8 @@ pub(crate) fn keys<P: Sql>(
             FROM {} WHERE {} AND w.last_key >= {first} AND w.completion_key = w.work_key \
             AND (w.attempts > 0 OR {is_listed} OR {is_waiting}) AND {}) a \
          GROUP BY a.first_key, a.last_key, a.state",
-        health::work::<P>(tables, clock),
-        filter.scope::<P>(tables, clock, "w"),
+        health::work(tables, clock),
+        filter.scope(tables, clock, "w"),
         is_shown(tables)
     );
     [completed, open]
@@ -131,36 +127,32 @@ pub(crate) fn keys<P: Sql>(
 }
 
 /// The job's leases, or some of them if it has more than [`FEW_LEASES`].
-pub(crate) fn some_leases<P: Sql>(
-    tables: &Tables,
-    clock: &Clock,
-    filter: &Filter,
-) -> Select<P, String> {
+pub(crate) fn some_leases(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<String> {
     let sql = format!(
         "SELECT DISTINCT s.lease_name AS lease_name FROM {} s WHERE {} LIMIT {}",
         tables.schedules(),
-        filter.scope::<P>(tables, clock, "s"),
+        filter.scope(tables, clock, "s"),
         FEW_LEASES + 1
     );
     Select { sql, decode: |row| row.text("lease_name") }
 }
 
 /// The entries to search. With each failure, they include any later success on its lease.
-fn newest_entries<P: Sql>(tables: &Tables, leases: &[String], since: i64) -> String {
+fn newest_entries(tables: &Tables, leases: &[String], since: i64) -> String {
     let newest = |index: &str, condition: &str, limit: usize| {
         format!(
             "SELECT * FROM (SELECT h.lease_name, h.job, h.work_key, h.outcome FROM {} h{} \
                 WHERE h.started_at >= {since}{condition} \
                 ORDER BY h.started_at DESC LIMIT {limit}) newest",
             tables.history(),
-            P::force_index(index)
+            tables.dialect.force_index(index)
         )
     };
     if !(1..=FEW_LEASES).contains(&leases.len()) {
         return newest("by_time", "", SEARCHED_ENTRIES);
     }
     let of_leases = leases.iter().map(|lease| {
-        let condition = format!(" AND h.lease_name = {}", P::key(lease));
+        let condition = format!(" AND h.lease_name = {}", tables.dialect.key(lease));
         newest("by_lease", &condition, SEARCHED_ENTRIES / leases.len())
     });
     Vec::from_iter(of_leases).join(" UNION ALL ")
@@ -168,13 +160,13 @@ fn newest_entries<P: Sql>(tables: &Tables, leases: &[String], since: i64) -> Str
 
 /// The failed and the completed work that [`keys`] does not count, because only the history still
 /// has it. `leases` is the result of [`some_leases`].
-pub(crate) fn recorded_keys<P: Sql>(
+pub(crate) fn recorded_keys(
     tables: &Tables,
     clock: &Clock,
     job: &str,
     leases: &[String],
     since: i64,
-) -> Select<P, KeyCount> {
+) -> Select<KeyCount> {
     let [done, failed] = [Done, Failed].map(|it| it as u8);
     let ended = format!(
         "SELECT e.lease_name AS lease_name, e.work_key AS work_key, \
@@ -182,8 +174,8 @@ pub(crate) fn recorded_keys<P: Sql>(
          FROM ({}) e WHERE e.job = {} AND e.work_key LIKE '____-__-__T%' \
             AND e.outcome IN ('succeeded', {}) \
          GROUP BY e.lease_name, e.work_key LIMIT {SEARCHED_ENTRIES}",
-        newest_entries::<P>(tables, leases, since),
-        P::key(job),
+        newest_entries(tables, leases, since),
+        tables.dialect.key(job),
         join(HistoryOutcome::FAILURES.iter().map(|outcome| format!("'{outcome}'")))
     );
     let sql = format!(
@@ -195,7 +187,7 @@ pub(crate) fn recorded_keys<P: Sql>(
                 AND {}) IS NULL \
          GROUP BY r.work_key, r.state",
         tables.done(),
-        health::work::<P>(tables, clock),
+        health::work(tables, clock),
         is_shown(tables)
     );
     Select { sql, decode }

@@ -2,7 +2,7 @@
 //! [`Phase`](crate::plan::phase::Phase).
 
 use super::{
-    Select, Sql, Tables,
+    Select, Tables,
     health::{self, Clock, Work, is_not_done},
 };
 use crate::{
@@ -25,9 +25,8 @@ pub(crate) struct Facts {
     pub(crate) retry_at: Option<i64>,
 }
 
-pub(crate) fn of_all_rows<P: Sql>(tables: &Tables, clock: &Clock) -> Select<P, (WorkRow, Facts)> {
-    let Work { is_running, is_exhausted, outcome, retry_at, .. } =
-        health::of_work::<P>(tables, clock);
+pub(crate) fn of_all_rows(tables: &Tables, clock: &Clock) -> Select<(WorkRow, Facts)> {
+    let Work { is_running, is_exhausted, outcome, retry_at, .. } = health::of_work(tables, clock);
     let sql = format!(
         "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at, \
             CASE WHEN {} THEN 0 ELSE 1 END AS is_done, \
@@ -37,7 +36,7 @@ pub(crate) fn of_all_rows<P: Sql>(tables: &Tables, clock: &Clock) -> Select<P, (
         WorkRow::selected(),
         is_not_done(tables),
         transitions::is_postponed("w."),
-        health::work::<P>(tables, clock)
+        health::work(tables, clock)
     );
     Select {
         sql,
@@ -56,10 +55,7 @@ pub(crate) fn of_all_rows<P: Sql>(tables: &Tables, clock: &Clock) -> Select<P, (
 }
 
 /// Whether an acquire that has no plan would leave this row's start to one.
-pub(crate) async fn is_held_back<P: Sql>(
-    link: &mut Link<'_, P>,
-    row: &WorkRow,
-) -> sqlx::Result<bool> {
+pub(crate) async fn is_held_back(link: &mut Link<'_>, row: &WorkRow) -> sqlx::Result<bool> {
     let values = values!(lease: row.lease_name, work: row.work_key);
     let response = link.read(List::of(&[FIND_HELD_BACK], &values)).await?;
     Ok(response.int("is_held_back")? == Some(1))

@@ -1,6 +1,6 @@
 //! Lists pending requests, and reads what is known of an occurrence.
 
-use super::{Select, Sql, Tables, columns, keys, starts_with};
+use super::{Select, Tables, columns, keys, starts_with};
 use crate::{
     backend::Columns,
     model::{lease::LeaseName, period::Times},
@@ -10,7 +10,7 @@ use crate::{
 /// How many pending requests are listed for a job.
 const LISTED: usize = 100;
 
-pub(crate) fn pending<P: Sql>(tables: &Tables, names: &[String]) -> Select<P, WorkRow> {
+pub(crate) fn pending(tables: &Tables, names: &[String]) -> Select<WorkRow> {
     let sql = format!(
         "SELECT * FROM (SELECT {}, ROW_NUMBER() OVER (PARTITION BY w.lease_name, w.job \
             ORDER BY w.requested_at, w.request_id) AS place FROM {} w \
@@ -18,19 +18,20 @@ pub(crate) fn pending<P: Sql>(tables: &Tables, names: &[String]) -> Select<P, Wo
          WHERE r.place <= {LISTED} ORDER BY r.place",
         WorkRow::selected(),
         tables.work(),
-        keys::<P>(names)
+        keys(tables.dialect, names)
     );
     Select { sql, decode: WorkRow::decode }
 }
 
 /// A schedule's rows that may have a key with this prefix: the first few with one, and its ranges.
-pub(crate) fn rows_with_prefix<P: Sql>(
+pub(crate) fn rows_with_prefix(
     tables: &Tables,
     (lease, schedule_id): (&LeaseName, i64),
     prefix: &str,
     limit: usize,
-) -> Select<P, WorkRow> {
-    let (columns, work, lease) = (WorkRow::selected(), tables.work(), P::key(lease.as_str()));
+) -> Select<WorkRow> {
+    let (columns, work, lease) =
+        (WorkRow::selected(), tables.work(), tables.dialect.key(lease.as_str()));
     let rows = format!(
         "SELECT {columns} FROM {work} w WHERE w.lease_name = {lease} \
          AND w.schedule_id = {schedule_id}"
@@ -38,7 +39,7 @@ pub(crate) fn rows_with_prefix<P: Sql>(
     let sql = format!(
         "SELECT * FROM ({rows} AND w.units = 1 AND {} ORDER BY w.work_key LIMIT {limit}) singles \
          UNION ALL {rows} AND w.units > 1",
-        starts_with::<P>("w.work_key", prefix)
+        starts_with(tables.dialect, "w.work_key", prefix)
     );
     Select { sql, decode: WorkRow::decode }
 }
@@ -46,17 +47,17 @@ pub(crate) fn rows_with_prefix<P: Sql>(
 /// The first occurrences with this prefix that ran or were skipped, each with the period of its
 /// latest run, or else of its skip. One that a schedule edit replaced has none. An exact match
 /// comes first.
-pub(crate) fn recorded<P: Sql>(
+pub(crate) fn recorded(
     tables: &Tables,
     (lease, schedule_id): (&LeaseName, i64),
     prefix: &str,
     limit: usize,
-) -> Select<P, (String, Times)> {
+) -> Select<(String, Times)> {
     let of_job = format!(
         "h.lease_name = {lease} AND h.job IN (SELECT n.job FROM {} n \
             WHERE n.lease_name = {lease} AND n.schedule_id = {schedule_id})",
         tables.names(),
-        lease = P::key(lease.as_str())
+        lease = tables.dialect.key(lease.as_str())
     );
     let sql = format!(
         "SELECT {0} FROM (SELECT {0}, ROW_NUMBER() OVER (PARTITION BY h.work_key \
@@ -69,7 +70,7 @@ pub(crate) fn recorded<P: Sql>(
         columns("h", "work_key previous_at due_at next_at"),
         tables.history(),
         of_job,
-        starts_with::<P>("h.work_key", prefix)
+        starts_with(tables.dialect, "h.work_key", prefix)
     );
     Select {
         sql,

@@ -1,13 +1,13 @@
 //! Pages and counts of unfinished work, and of its pending retries.
 
 use super::{
-    Select, Sql, Tables,
+    Select, Tables,
     health::{self, Clock, Work, is_not_done, is_shown},
     starts_with,
     status::NameFilter,
 };
 use crate::{
-    backend::Columns,
+    backend::{Columns, Dialect},
     model::status_names::{Obstacle, UnfinishedCause},
     plan::rows::WorkRow,
 };
@@ -78,45 +78,48 @@ impl Filter {
 
     /// Tests the lease and the job of `row`, which is `s`, `w` or a name. Any name of the job
     /// matches.
-    pub(super) fn scope<P: Sql>(&self, tables: &Tables, clock: &Clock, row: &str) -> String {
-        let leases = self.names.on::<P>(tables, clock, &format!("{row}.lease_name"), None);
+    pub(super) fn scope(&self, tables: &Tables, clock: &Clock, row: &str) -> String {
+        let leases = self.names.on(tables, clock, &format!("{row}.lease_name"), None);
         match &self.job {
             Some(_) => format!(
                 "{leases} AND {} IS NOT NULL",
-                health::name_among::<P>(tables, row, self.job.iter())
+                health::name_among(tables, row, self.job.iter())
             ),
             None => leases,
         }
     }
 
     /// Further conditions on the key and the period of `w`.
-    pub(super) fn work<P: Sql>(&self) -> String {
-        let key = self.key.iter().map(|key| format!("w.work_key = {}", P::key(key)));
-        let prefix = self.key_prefix.iter().map(|it| starts_with::<P>("w.work_key", it));
+    pub(super) fn work(&self, dialect: Dialect) -> String {
+        let key = self.key.iter().map(|key| format!("w.work_key = {}", dialect.key(key)));
+        let prefix = self.key_prefix.iter().map(|it| starts_with(dialect, "w.work_key", it));
         let keys = key.chain(prefix).map(|test| format!(" AND (w.units > 1 OR {test})"));
         let at = self.at.map(|at| format!(" AND w.period_end > {at} AND w.period_start <= {at}"));
         keys.chain(at).collect()
     }
 
     /// Whether `w` is selected only because of `with_failing`.
-    pub(super) fn is_failing<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
+    pub(super) fn is_failing(&self, tables: &Tables, clock: &Clock) -> String {
         if !self.with_failing {
             return "1 = 0".to_owned();
         }
-        let Work { is_retriable, is_delayed, .. } = health::of_work::<P>(tables, clock);
+        let Work { is_retriable, is_delayed, .. } = health::of_work(tables, clock);
         match self.named_key() {
             Some(key) => {
-                format!("({is_retriable} AND NOT (w.work_key = {} AND {is_delayed}))", P::key(key))
+                format!(
+                    "({is_retriable} AND NOT (w.work_key = {} AND {is_delayed}))",
+                    tables.dialect.key(key)
+                )
             }
             None => is_retriable,
         }
     }
 
     /// The selected work, to follow `FROM`.
-    pub(super) fn rows<P: Sql>(&self, tables: &Tables, clock: &Clock) -> String {
-        let Work { mut is_listed, is_delayed, .. } = health::of_work::<P>(tables, clock);
+    pub(super) fn rows(&self, tables: &Tables, clock: &Clock) -> String {
+        let Work { mut is_listed, is_delayed, .. } = health::of_work(tables, clock);
         if self.with_failing {
-            is_listed = format!("({is_listed} OR {})", self.is_failing::<P>(tables, clock));
+            is_listed = format!("({is_listed} OR {})", self.is_failing(tables, clock));
         }
         let mut is_selected = format!("{is_listed} AND {}", is_shown(tables));
         if let Some(key) = self.named_key() {
@@ -124,29 +127,24 @@ impl Filter {
                 "({is_selected} OR w.work_key = {} AND {} \
                     AND (w.state = 'dismissed' AND (w.has_steps = 1 OR w.cause = 'cancelled') \
                         OR {is_delayed} AND w.kind IN ('once', 'occurrence', 'extra')))",
-                P::key(key),
+                tables.dialect.key(key),
                 is_not_done(tables)
             );
         }
-        self.rows_where::<P>(tables, clock, &is_selected)
+        self.rows_where(tables, clock, &is_selected)
     }
 
     /// The work that passes the filters and this test, to follow `FROM`.
-    pub(super) fn rows_where<P: Sql>(
-        &self,
-        tables: &Tables,
-        clock: &Clock,
-        is_selected: &str,
-    ) -> String {
-        let is_running = health::of_work::<P>(tables, clock).is_running;
+    pub(super) fn rows_where(&self, tables: &Tables, clock: &Clock, is_selected: &str) -> String {
+        let is_running = health::of_work(tables, clock).is_running;
         let as_of = self.as_of.map(|time| format!(" AND w.updated_at <= {time}"));
         let is_range =
             self.is_range.map(|it| if it { " AND w.units > 1" } else { " AND w.units <= 1" });
         format!(
             "{} WHERE {} AND {is_selected}{}{}{}{}",
-            health::work::<P>(tables, clock),
-            self.scope::<P>(tables, clock, "w"),
-            self.work::<P>(),
+            health::work(tables, clock),
+            self.scope(tables, clock, "w"),
+            self.work(tables.dialect),
             as_of.unwrap_or_default(),
             if self.is_idle { format!(" AND NOT {is_running}") } else { String::new() },
             is_range.unwrap_or_default()
@@ -155,25 +153,26 @@ impl Filter {
 }
 
 /// The number of units. A range counts as its occurrences.
-pub(crate) fn total<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, u64> {
-    let sum = P::to_integer("COALESCE(SUM(w.units), 0)");
-    let sql = format!("SELECT {sum} AS n FROM {}", filter.rows::<P>(tables, clock));
+pub(crate) fn total(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<u64> {
+    let sum = tables.dialect.to_integer("COALESCE(SUM(w.units), 0)");
+    let sql = format!("SELECT {sum} AS n FROM {}", filter.rows(tables, clock));
     Select { sql, decode: |row| row.count("n") }
 }
 
 /// A row if the selected leases have had work with the filter's key or time, in any state. Ranges
 /// are left to [`ranges`]. A completion record has no period, so the schedules supply its time.
-pub(crate) fn find_work<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<P, ()> {
-    let (scope, work) = (filter.scope::<P>(tables, clock, "w"), filter.work::<P>());
+pub(crate) fn find_work(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<()> {
+    let dialect = tables.dialect;
+    let (scope, work) = (filter.scope(tables, clock, "w"), filter.work(dialect));
     let open = format!("SELECT 1 FROM {} w WHERE {scope} AND w.units <= 1{work}", tables.work());
-    let key = filter.key.iter().map(|key| format!("d.work_key = {}", P::key(key)));
-    let prefix = filter.key_prefix.iter().map(|it| starts_with::<P>("d.work_key", it));
-    let mut leases = filter.names.on::<P>(tables, clock, "d.lease_name", None);
+    let key = filter.key.iter().map(|key| format!("d.work_key = {}", dialect.key(key)));
+    let prefix = filter.key_prefix.iter().map(|it| starts_with(dialect, "d.work_key", it));
+    let mut leases = filter.names.on(tables, clock, "d.lease_name", None);
     if filter.job.is_some() {
         // A record has no job either. On a lease without a schedule, it may be of any job.
         let of_lease =
             format!("SELECT 1 FROM {} s WHERE s.lease_name = d.lease_name", tables.schedules());
-        let of_job = filter.scope::<P>(tables, clock, "s");
+        let of_job = filter.scope(tables, clock, "s");
         leases += &format!(" AND (EXISTS ({of_lease} AND {of_job}) OR NOT EXISTS ({of_lease}))");
     }
     let done = key.chain(prefix).map(|test| {
@@ -184,7 +183,7 @@ pub(crate) fn find_work<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter)
             "EXISTS (SELECT 1 FROM {} s WHERE {} AND s.assigned_until > {at} \
                 AND (s.span_start <= {at} OR COALESCE(s.registered_at, 0) <= {at}))",
             tables.schedules(),
-            filter.scope::<P>(tables, clock, "s")
+            filter.scope(tables, clock, "s")
         )
     });
     let past = Vec::from_iter(done.chain(assigned).chain(["1 = 1".to_owned()])).join(" AND ");
@@ -193,40 +192,39 @@ pub(crate) fn find_work<P: Sql>(tables: &Tables, clock: &Clock, filter: &Filter)
 }
 
 /// Up to `limit` ranges of occurrences that may match, also dismissed ones.
-pub(crate) fn ranges<P: Sql>(
+pub(crate) fn ranges(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     limit: usize,
-) -> Select<P, WorkRow> {
+) -> Select<WorkRow> {
     let sql = format!(
         "SELECT {} FROM {} w WHERE {} AND w.units > 1{} LIMIT {limit}",
         WorkRow::selected(),
         tables.work(),
-        filter.scope::<P>(tables, clock, "w"),
-        filter.work::<P>()
+        filter.scope(tables, clock, "w"),
+        filter.work(tables.dialect)
     );
     Select { sql, decode: WorkRow::decode }
 }
 
 /// A further condition, that `w` comes after this position.
-pub(super) fn following<P: Sql>(position: Option<&Position>) -> String {
-    let Some([lease, key]) = position.map(|it| it.each_ref().map(|part| P::key(part))) else {
+pub(super) fn following(dialect: Dialect, position: Option<&Position>) -> String {
+    let Some([lease, key]) = position.map(|it| it.each_ref().map(|part| dialect.key(part))) else {
         return String::new();
     };
     format!(" AND w.lease_name >= {lease} AND (w.lease_name > {lease} OR w.work_key > {key})")
 }
 
-pub(crate) fn page<P: Sql>(
+pub(crate) fn page(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     after: Option<&Position>,
     limit: usize,
-) -> Select<P, UnfinishedRow> {
-    let Work { outcome, last_error, is_delayed, is_listed, .. } =
-        health::of_work::<P>(tables, clock);
-    let is_failing = filter.is_failing::<P>(tables, clock);
+) -> Select<UnfinishedRow> {
+    let Work { outcome, last_error, is_delayed, is_listed, .. } = health::of_work(tables, clock);
+    let is_failing = filter.is_failing(tables, clock);
     let sql = format!(
         "SELECT {}, CASE WHEN {is_failing} THEN {last_error} ELSE {outcome} END AS outcome, \
             {} AS obstacle, \
@@ -236,9 +234,9 @@ pub(crate) fn page<P: Sql>(
             CASE WHEN {IS_FROM_ABSENCE} THEN 1 ELSE 0 END AS is_from_absence FROM {}{} \
          ORDER BY w.lease_name, w.work_key LIMIT {limit}",
         WorkRow::selected(),
-        health::work_obstacle::<P>(tables, clock),
-        filter.rows::<P>(tables, clock),
-        following::<P>(after)
+        health::work_obstacle(tables, clock),
+        filter.rows(tables, clock),
+        following(tables.dialect, after)
     );
     Select {
         sql,
@@ -260,15 +258,16 @@ pub(crate) fn page<P: Sql>(
 
 /// The number of pending retries, of those with an obstacle, and of those that are running or wait
 /// for their backoff. `with_unlisted` includes the retries of work that is not unfinished.
-pub(crate) fn pending_retries<P: Sql>(
+pub(crate) fn pending_retries(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     with_unlisted: bool,
-) -> Select<P, [u64; 3]> {
-    let Work { is_running, is_delayed, .. } = health::of_work::<P>(tables, clock);
+) -> Select<[u64; 3]> {
+    let dialect = tables.dialect;
+    let Work { is_running, is_delayed, .. } = health::of_work(tables, clock);
     let is_retry = match filter.named_key() {
-        Some(key) => format!("w.work_key = {}", P::key(key)),
+        Some(key) => format!("w.work_key = {}", dialect.key(key)),
         None if with_unlisted => "w.request_kind = 'retry'".to_owned(),
         None => "w.request_kind = 'retry' AND w.cause IS NOT NULL".to_owned(),
     };
@@ -277,10 +276,10 @@ pub(crate) fn pending_retries<P: Sql>(
             COUNT(CASE WHEN {is_running} OR {is_delayed} THEN 1 END) AS active \
          FROM {} WHERE w.request_id IS NOT NULL \
             AND (w.required = 1 AND w.cause IS NOT NULL OR {is_retry}) AND {}{} AND {}",
-        health::work_obstacle::<P>(tables, clock),
-        health::work::<P>(tables, clock),
-        filter.scope::<P>(tables, clock, "w"),
-        filter.work::<P>(),
+        health::work_obstacle(tables, clock),
+        health::work(tables, clock),
+        filter.scope(tables, clock, "w"),
+        filter.work(dialect),
         is_not_done(tables)
     );
     Select {

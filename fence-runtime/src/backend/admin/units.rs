@@ -1,7 +1,7 @@
 //! Reads a few work rows in any state, to explain why an action has had no effect.
 
 use super::{
-    Select, Sql, Tables, delays,
+    Select, Tables, delays,
     health::{self, Clock, Work, is_not_done, is_shown},
     unfinished::Filter,
 };
@@ -28,15 +28,16 @@ impl StoredUnit {
 }
 
 /// The rows that have changed last. Only a filter with a key or a time finds closed work.
-pub(crate) fn latest<P: Sql>(
+pub(crate) fn latest(
     tables: &Tables,
     clock: &Clock,
     filter: &Filter,
     limit: usize,
-) -> Select<P, StoredUnit> {
-    let Work { is_running, is_listed, is_delayed, .. } = health::of_work::<P>(tables, clock);
+) -> Select<StoredUnit> {
+    let dialect = tables.dialect;
+    let Work { is_running, is_listed, is_delayed, .. } = health::of_work(tables, clock);
     let is_shown = is_shown(tables);
-    let mut selected = filter.work::<P>();
+    let mut selected = filter.work(dialect);
     if selected.is_empty() {
         selected = format!(" AND {is_shown}");
     }
@@ -49,10 +50,10 @@ pub(crate) fn latest<P: Sql>(
          FROM {} WHERE {}{selected} ORDER BY w.updated_at DESC LIMIT {limit}",
         WorkRow::selected(),
         is_not_done(tables),
-        delays::is_latest_due::<P>(tables, clock),
-        P::to_integer(&delays::waits_until(clock)),
-        health::work::<P>(tables, clock),
-        filter.scope::<P>(tables, clock, "w"),
+        delays::is_latest_due(tables, clock),
+        dialect.to_integer(&delays::waits_until(clock)),
+        health::work(tables, clock),
+        filter.scope(tables, clock, "w"),
     );
     Select {
         sql,

@@ -1,10 +1,11 @@
 //! Durability settings, connection limits, lease tables and triggers on MySQL and MariaDB.
 
-use sqlx::{AssertSqlSafe, Executor, MySqlConnection};
+use async_trait::async_trait;
+use sqlx::{AssertSqlSafe, Executor};
 
 use super::{
     super::{
-        Tables,
+        Conn, Tables,
         doctor::{Diagnostics, ObsoleteTriggers},
         hex,
         protect::{Installed, OBSOLETE_PREFIX, PREFIX, Table, identifier},
@@ -14,23 +15,27 @@ use super::{
     triggers::qualified,
 };
 
+#[async_trait]
 impl Diagnostics for My {
-    const RISKY_SETTINGS: &'static [(&'static str, &'static str)] = &[
-        (
-            "@@GLOBAL.innodb_flush_log_at_trx_commit IN (0, 2)",
-            "innodb_flush_log_at_trx_commit is not 1: a power failure can undo takeovers and \
+    fn risky_settings(&self) -> &'static [(&'static str, &'static str)] {
+        &[
+            (
+                "@@GLOBAL.innodb_flush_log_at_trx_commit IN (0, 2)",
+                "innodb_flush_log_at_trx_commit is not 1: a power failure can undo takeovers and \
              completed work. Set it to 1",
-        ),
-        (
-            "@@GLOBAL.log_bin AND @@GLOBAL.sync_binlog <> 1",
-            "sync_binlog is not 1: after a power failure, the binary log and its replicas can \
+            ),
+            (
+                "@@GLOBAL.log_bin AND @@GLOBAL.sync_binlog <> 1",
+                "sync_binlog is not 1: after a power failure, the binary log and its replicas can \
              lack takeovers and completed work. Set it to 1",
-        ),
-    ];
+            ),
+        ]
+    }
 
     // The session's `max_user_connections` is the account's limit, if it has one.
-    const CONNECTION_LIMITS: Option<&'static str> = Some(
-        "SELECT 'max_connections' AS name, CAST(@@GLOBAL.max_connections AS SIGNED) AS most, \
+    fn select_connection_limits(&self) -> Option<&'static str> {
+        Some(
+            "SELECT 'max_connections' AS name, CAST(@@GLOBAL.max_connections AS SIGNED) AS most, \
             (SELECT CAST(VARIABLE_VALUE AS SIGNED) \
              FROM /*!80000 performance_schema.global_status*/ \
                 /*M!100600 information_schema.GLOBAL_STATUS*/ \
@@ -39,9 +44,11 @@ impl Diagnostics for My {
             (SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = \
                 (SELECT USER FROM information_schema.PROCESSLIST WHERE ID = CONNECTION_ID())) \
             FROM DUAL WHERE @@SESSION.max_user_connections > 0",
-    );
+        )
+    }
 
-    async fn risky_privilege(conn: &mut MySqlConnection) -> sqlx::Result<Option<String>> {
+    async fn risky_privilege(&self, conn: &mut Conn) -> sqlx::Result<Option<String>> {
+        let conn = conn.typed::<Self>();
         const RISKY: [&str; 4] = ["ALL PRIVILEGES", "SUPER", "CONNECTION_ADMIN", "READ_ONLY ADMIN"];
         let mut held = Vec::new();
         for [grant] in grants(conn).await? {
@@ -57,7 +64,8 @@ impl Diagnostics for My {
         }))
     }
 
-    async fn protection_hints(conn: &mut MySqlConnection) -> sqlx::Result<Vec<String>> {
+    async fn protection_hints(&self, conn: &mut Conn) -> sqlx::Result<Vec<String>> {
+        let conn = conn.typed::<Self>();
         let grants = grants(conn).await?;
         let mut hints = Vec::new();
         let mut global = grants.iter().filter(|[grant]| grant.contains(" ON *.* "));
@@ -93,9 +101,11 @@ impl Diagnostics for My {
     /// A trigger in another database belongs to this fence if it names the lease table. Only
     /// MySQL looks there: MariaDB would have to read the files of every database on the server.
     async fn obsolete_triggers(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
     ) -> sqlx::Result<ObsoleteTriggers> {
+        let conn = conn.typed::<Self>();
         let select = format!(
             "SELECT TRIGGER_SCHEMA, EVENT_OBJECT_TABLE, TRIGGER_NAME \
              FROM information_schema.TRIGGERS WHERE INSTR(TRIGGER_NAME, '{OBSOLETE_PREFIX}') = 1"
@@ -123,7 +133,7 @@ impl Diagnostics for My {
     }
 
     /// The server's other databases belong to other services.
-    fn lease_tables(schema: &str) -> String {
+    fn lease_tables(&self, schema: &str) -> String {
         let within = |schema: &str| {
             format!(
                 "SELECT TABLE_SCHEMA AS place, TABLE_NAME AS name FROM information_schema.TABLES \

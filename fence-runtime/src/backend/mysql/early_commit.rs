@@ -4,7 +4,7 @@
 use sqlx::MySqlConnection;
 
 use super::{My, errors::number_of, sql::send};
-use crate::backend::{Link, List, Values, fetch, statements};
+use crate::backend::{List, TypedLink, Values, fetch, statements};
 
 const READ_ONLY_TRANSACTION: u16 = 1792;
 
@@ -31,7 +31,7 @@ impl Counters {
             'Com_truncate', 'Com_alter_table', 'Com_rename_table', 'Com_create_index', \
             'Com_drop_index', 'Com_analyze', 'Com_optimize')";
         let mut counters = Self::default();
-        for row in fetch::<My>(conn, sql).await? {
+        for row in fetch(conn, sql).await? {
             let count: u64 = row.text("Value")?.parse().unwrap_or_default();
             match row.text("Variable_name")?.as_str() {
                 "Com_rollback" => counters.rollbacks = count,
@@ -43,7 +43,7 @@ impl Counters {
 }
 
 /// Must precede fence's ROLLBACK. Returns false if the session shows no sign of a commit.
-pub(super) async fn has_committed(link: &mut Link<'_, My>) -> bool {
+pub(super) async fn has_committed(link: &mut TypedLink<'_, My>) -> bool {
     let Ok(counted) = Counters::read(link.conn).await else { return false };
     let expected = std::mem::replace(&mut link.session.counters, counted);
     if counted.implicit_commits > expected.implicit_commits {

@@ -28,19 +28,19 @@ const DISCONNECTED: [u16; 15] =
     [1053, 1152, 1154, 1155, 1156, 1157, 1158, 1159, 1160, 1161, 1927, 2006, 2013, 3169, 4031];
 
 impl Errors for My {
-    fn is_contention(error: &sqlx::Error) -> bool {
+    fn is_contention(&self, error: &sqlx::Error) -> bool {
         number_of(error).is_some_and(|number| CONTENTION.contains(&number))
     }
 
-    fn is_missing_table(error: &sqlx::Error) -> bool {
+    fn is_missing_table(&self, error: &sqlx::Error) -> bool {
         number_of(error) == Some(1146)
     }
 
-    fn is_disconnect(error: &sqlx::Error) -> bool {
+    fn is_disconnect(&self, error: &sqlx::Error) -> bool {
         number_of(error).is_some_and(|number| DISCONNECTED.contains(&number))
     }
 
-    fn is_stuck_on_binds(error: &sqlx::Error) -> bool {
+    fn is_stuck_on_binds(&self, error: &sqlx::Error) -> bool {
         let sqlx::Error::Protocol(message) = error else { return false };
         message.starts_with("prepared statement expected")
     }

@@ -1,7 +1,6 @@
 //! Markers on MySQL and MariaDB. A named lock has only one holder, so a lease has 32 of them:
 //! `fence:<hash of database, table and lease>:<0 to 31>`.
 
-use sqlx::mysql::MySqlConnectOptions;
 use uuid::Uuid;
 
 use super::{My, errors::number_of};
@@ -67,37 +66,38 @@ statements! {
 }
 
 impl Markers for My {
-    const MARKER_SQL: Option<MarkerSql> = Some(MarkerSql {
-        attach: ATTACH,
-        begin: "",
-        // The pool's hook may have turned autocommit off.
-        commit: "; COMMIT AND NO CHAIN NO RELEASE",
-        find: FIND_MARKERS,
-        end: &[END_SESSION],
-        end_own: "COMMIT AND NO CHAIN RELEASE",
-        max_sessions: 32,
-        grant: "CONNECTION_ADMIN (on MariaDB, CONNECTION ADMIN)",
-        same_login: ". If it runs another user's procedure, declare that SQL SECURITY INVOKER",
-    });
-    #[cfg(feature = "testing")]
-    const RECORDER_SQL: Option<crate::backend::recorder::RecorderSql> = Some(super::recorder::SQL);
+    fn marker_sql(&self) -> Option<MarkerSql> {
+        Some(MarkerSql {
+            attach: ATTACH,
+            begin: "",
+            // The pool's hook may have turned autocommit off.
+            commit: "; COMMIT AND NO CHAIN NO RELEASE",
+            find: FIND_MARKERS,
+            end: &[END_SESSION],
+            end_own: "COMMIT AND NO CHAIN RELEASE",
+            max_sessions: 32,
+            grant: "CONNECTION_ADMIN (on MariaDB, CONNECTION ADMIN)",
+            same_login: ". If it runs another user's procedure, declare that SQL SECURITY INVOKER",
+        })
+    }
 
-    fn marker_values(tables: &Tables, lease: &LeaseName) -> Values {
+    #[cfg(feature = "testing")]
+    fn recorder_sql(&self) -> Option<crate::backend::recorder::RecorderSql> {
+        Some(super::recorder::SQL)
+    }
+
+    fn marker_values(&self, tables: &Tables, lease: &LeaseName) -> Values {
         let table = tables.leases();
         values!(hash: hash(&table, lease), folded_hash: hash(&table.to_lowercase(), lease))
     }
 
     /// Even the same login gets this error while the session runs another definer's routine.
-    fn is_end_denied(error: &sqlx::Error) -> bool {
+    fn is_end_denied(&self, error: &sqlx::Error) -> bool {
         number_of(error) == Some(1095)
     }
 
-    fn is_unknown_session(error: &sqlx::Error) -> bool {
+    fn is_unknown_session(&self, error: &sqlx::Error) -> bool {
         number_of(error) == Some(1094)
-    }
-
-    fn with_database(options: MySqlConnectOptions, name: &str) -> MySqlConnectOptions {
-        options.database(name)
     }
 }
 

@@ -12,8 +12,8 @@ use sqlx::{
 };
 
 use self::sql::bytes;
-use super::{Backend, Driver, distribution::Distribution, driver::driver};
-use crate::backend::statement::Dialect;
+use super::{Backend, Driver, conn::store, distribution::Distribution, driver::driver};
+use crate::backend::statement::Syntax;
 
 mod doctor;
 mod early_commit;
@@ -36,22 +36,21 @@ mod transaction;
 mod triggers;
 
 impl Backend for MySql {
-    type Protocol = My;
-    type Compiled = crate::compiled::Copies;
+    type Driver = My;
 }
 
 /// The protocol on MySQL and MariaDB.
-pub enum My {}
+#[derive(Debug)]
+pub struct My;
 
 impl Distribution for My {}
 
-impl Driver for My {
-    driver!(MySql, MySqlRow, [u8]);
+store!(My, sqlx::MySqlConnection, MySqlRow, [u8]);
 
-    const NAME: &'static str = "MySQL or MariaDB";
-    const DIALECT: Dialect = Dialect::MySql;
-    const QUOTE: char = '`';
-    const ONE_WRITER: bool = false;
+impl Driver for My {
+    driver!(MySql);
+
+    const SYNTAX: Syntax = Syntax::MySql;
 
     type Session = session::Timeouts;
 

@@ -1,10 +1,11 @@
 //! The current database and the server's identity on MySQL and MariaDB.
 
+use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row};
 
 use super::{
     super::{
-        Client, Migrations, Probe, Tables, fetch, hex,
+        Client, Conn, Migrations, Probe, Tables, fetch, hex,
         probe::{HOME, Place},
         tables::quoted_parts,
     },
@@ -12,21 +13,31 @@ use super::{
 };
 use crate::error::{Error, ErrorKind};
 
+#[async_trait]
 impl Probe for My {
-    const DEFAULT_ISOLATION: Option<&'static str> = Some(
-        "SELECT /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ AS level \
+    fn select_isolation(&self) -> Option<&'static str> {
+        Some(
+            "SELECT /*!80000 @@transaction_isolation*//*M!100600 @@tx_isolation*/ AS level \
          /*M!100600 , 1 AS locks_gaps*/",
-    );
-    const VERSION: Option<&'static str> = Some("SELECT VERSION() AS version");
-    const CURRENT_DATABASE: Option<&'static str> =
-        Some("SELECT IF(@@lower_case_table_names, LOWER(DATABASE()), DATABASE())");
+        )
+    }
+
+    fn select_version(&self) -> Option<&'static str> {
+        Some("SELECT VERSION() AS version")
+    }
+
+    fn select_database(&self) -> Option<&'static str> {
+        Some("SELECT IF(@@lower_case_table_names, LOWER(DATABASE()), DATABASE())")
+    }
 
     /// Renewals and migrations need a current database, wherever the tables are.
     async fn only_place(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         _: Option<&str>,
         _: &str,
     ) -> Result<Option<Tables>, Error> {
+        let conn = conn.typed::<Self>();
         match current(conn).await {
             Ok(Some(_)) => Ok(None),
             Ok(None) => Err(Error::new(
@@ -39,11 +50,13 @@ impl Probe for My {
     }
 
     async fn places(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         _is_pooled: bool,
         schema: Option<&str>,
         prefix: &str,
     ) -> Result<Vec<Place>, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let schema = match schema {
             Some(schema) => Some(schema.to_owned()),
             None => current(conn).await?,
@@ -64,26 +77,28 @@ impl Probe for My {
         Ok(vec![Place { schema, has_leases: found(0)?, is_marked: found(1)? }])
     }
 
-    async fn mark_leases(conn: &mut MySqlConnection, tables: &Tables) -> Result<(), sqlx::Error> {
+    async fn mark_leases(&self, conn: &mut Conn, tables: &Tables) -> Result<(), sqlx::Error> {
         let (schema, leases) = quoted_parts(&tables.leases());
         let is_unmarked = format!(
             "SELECT 1 FROM information_schema.TABLES \
              WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {leases} AND TABLE_COMMENT = ''"
         );
-        if Self::has_column(conn, tables, HOME, "id").await?
-            && !fetch::<Self>(conn, &is_unmarked).await?.is_empty()
+        if self.has_column(conn, tables, HOME, "id").await?
+            && !fetch(conn, &is_unmarked).await?.is_empty()
         {
             let mark = format!("ALTER TABLE {} COMMENT '{HOME}'", tables.leases());
-            fetch::<Self>(conn, &mark).await?;
+            fetch(conn, &mark).await?;
         }
         Ok(())
     }
 
     /// By a named lock, which belongs to one server; the tables are named with their database.
     async fn is_elsewhere(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         other: &mut dyn Client,
     ) -> Result<bool, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let lock = format!("'fence:{}'", uuid::Uuid::new_v4().simple());
         conn.execute(sqlx::raw_sql(AssertSqlSafe(format!("DO GET_LOCK({lock}, 0)")))).await?;
         let free = other.run(&format!("SELECT IS_FREE_LOCK({lock})")).await?;

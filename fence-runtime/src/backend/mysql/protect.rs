@@ -1,5 +1,6 @@
 //! What the catalog of MySQL and MariaDB shows of a protected table.
 
+use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
@@ -20,10 +21,14 @@ use crate::{
 
 pub(super) const BINARY_LOG_NEEDS_SUPER: u16 = 1419;
 
+#[async_trait]
 impl Protection for My {
-    const BEGIN_DDL: &'static str = "SET SESSION lock_wait_timeout = 1";
+    fn begin_ddl(&self) -> &'static str {
+        "SET SESSION lock_wait_timeout = 1"
+    }
 
-    async fn describe(conn: &mut MySqlConnection, rule: &Rule) -> Result<Table, sqlx::Error> {
+    async fn describe(&self, conn: &mut Conn, rule: &Rule) -> Result<Table, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let mut table = Table { name: rule.scope.table.clone(), ..Table::default() };
         [table.schema] = match &rule.scope.schema {
             Some(schema) => [schema.clone()],
@@ -82,7 +87,8 @@ impl Protection for My {
         Ok(table)
     }
 
-    async fn support(conn: &mut MySqlConnection, _: &Tables) -> Result<Support, sqlx::Error> {
+    async fn support(&self, conn: &mut Conn, _: &Tables) -> Result<Support, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let sql = format!("SELECT 1 FROM DUAL WHERE {IS_REPAIR}");
         let why = "the pool's sessions have `@fence_repair = 'on'`. Remove that setting";
         Ok(match conn.fetch_all(AssertSqlSafe(sql)).await?.is_empty() {
@@ -91,11 +97,11 @@ impl Protection for My {
         })
     }
 
-    fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
+    fn triggers(&self, tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
         Event::of(rule).map(|event| trigger(tables, rule, table, event)).collect()
     }
 
-    fn ddl_advice(error: &sqlx::Error) -> Option<&'static str> {
+    fn ddl_advice(&self, error: &sqlx::Error) -> Option<&'static str> {
         (number_of(error) == Some(BINARY_LOG_NEEDS_SUPER)).then_some(
             " because the binary log is on (set `log_bin_trust_function_creators = 1`, or apply \
              the SQL from `protection_sql` as a user with SUPER)",
@@ -139,7 +145,7 @@ async fn read_triggers(
             match sqlx::query(sql).bind(&definer).fetch_optional(&mut *conn).await {
                 Ok(Some(_)) => {}
                 Ok(None) => fault = Some(format!("runs as the missing user {definer:?}")),
-                Err(error) if My::is_denied(&error) => table.warnings.push(format!(
+                Err(error) if My.is_denied(&error) => table.warnings.push(format!(
                     "has triggers that need the account {definer:?}, and this user cannot check \
                      that it exists. Run `GRANT SELECT (User, Host) ON mysql.user TO …`"
                 )),
@@ -173,7 +179,11 @@ fn installed(rule: &Rule, name: String, table: String) -> Installed {
 }
 
 /// Describes a foreign key whose action makes a protected write. InnoDB runs no trigger for it.
-async fn cascade(conn: &mut Conn<My>, rule: &Rule, table: &Table) -> sqlx::Result<Option<String>> {
+async fn cascade(
+    conn: &mut MySqlConnection,
+    rule: &Rule,
+    table: &Table,
+) -> sqlx::Result<Option<String>> {
     if rule.scope.allows_cascades {
         return Ok(None);
     }

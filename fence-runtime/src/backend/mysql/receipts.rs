@@ -18,11 +18,13 @@ statements! {
 }
 
 impl Receipts for My {
-    const PRUNE_RECEIPTS: Statement = PRUNE_RECEIPTS;
+    fn prune_receipts(&self) -> Statement {
+        PRUNE_RECEIPTS
+    }
 
     /// The look-up also writes, so that its COMMIT goes through replication: a server that has lost
     /// its group may lack a receipt that the group has.
-    fn await_end(values: &Values) -> List {
+    fn await_end(&self, values: &Values) -> List {
         let probe = values!(..values, mark: new_tx_id());
         List::of(&[LOCK_RECEIPT], values).and(&[WRITE_RECEIPT, DELETE_RECEIPT], &probe)
     }

@@ -58,10 +58,10 @@ pub(super) const SQL: RecorderSql = RecorderSql {
 };
 
 fn create_triggers(tables: &Tables, values: &Values, table: &TableName, name: &str) -> String {
-    let target = table.quoted::<My>();
+    let target = table.quoted(&My);
     let triggers = ["INSERT", "UPDATE", "DELETE"].map(|event| {
         let values = values!(..values, schema: table.schema, table: table.name, event: event);
-        let body = RECORD_TEST_WRITE.inline::<My>(tables, &values);
+        let body = RECORD_TEST_WRITE.inline(tables, &values);
         format!("CREATE TRIGGER {name}_{event} AFTER {event} ON {target} FOR EACH ROW {body}")
     });
     triggers.join("; ")

@@ -4,14 +4,14 @@
 //! it checks every row under the table's lock, and no run can start afterwards, even if the removal
 //! is interrupted. The lease table goes last.
 
-use sqlx::MySqlConnection;
+use async_trait::async_trait;
 
 use super::{
     My, bytes,
     protect::{gives, grants},
 };
 use crate::backend::{
-    Setup, Sql, Tables, fetch,
+    Conn, Setup, Sql, Tables, fetch,
     objects::{self, LEASES, MYSQL_ROUTINES, TABLES, VIEWS},
     protect::{Table, identifier, joined},
     removal::{OWN_SCHEMA, Removal, STOP_AT_ERROR, Trigger, literals, use_pattern},
@@ -25,11 +25,13 @@ const PRIVILEGES: [&str; 8] =
 const EXECUTE: &str =
     "PREPARE fence_sql FROM @fence_sql; EXECUTE fence_sql; DEALLOCATE PREPARE fence_sql";
 
+#[async_trait]
 impl Removal for My {
-    const AROUND_REMOVAL: (&'static str, Option<&'static str>) =
-        ("SET SESSION lock_wait_timeout = 3", None);
+    fn around_removal(&self) -> (&'static str, Option<&'static str>) {
+        ("SET SESSION lock_wait_timeout = 3", None)
+    }
 
-    fn find_routines(tables: &Tables) -> Option<String> {
+    fn find_routines(&self, tables: &Tables) -> Option<String> {
         Some(format!(
             "SELECT ROUTINE_NAME AS name FROM information_schema.ROUTINES \
              WHERE ROUTINE_SCHEMA = {} AND ROUTINE_NAME IN ({})",
@@ -38,7 +40,7 @@ impl Removal for My {
         ))
     }
 
-    fn find_triggers(tables: &Tables) -> String {
+    fn find_triggers(&self, tables: &Tables) -> String {
         format!(
             "SELECT TRIGGER_SCHEMA AS schema_name, EVENT_OBJECT_TABLE AS table_name,
            TRIGGER_NAME AS name FROM information_schema.TRIGGERS
@@ -48,7 +50,7 @@ impl Removal for My {
     }
 
     /// The server records only foreign keys, so the text of everything else is searched.
-    fn find_dependents(tables: &Tables) -> String {
+    fn find_dependents(&self, tables: &Tables) -> String {
         let schema = schema(tables);
         let (relations, routines) =
             (literals(tables, objects::relations()), literals(tables, MYSQL_ROUTINES));
@@ -88,7 +90,11 @@ impl Removal for My {
         .join("\n    UNION ")
     }
 
-    fn removal(tables: &Tables, triggers: Option<&[Trigger]>) -> Vec<(&'static str, String)> {
+    fn removal(
+        &self,
+        tables: &Tables,
+        triggers: Option<&[Trigger]>,
+    ) -> Vec<(&'static str, String)> {
         let mut steps = vec![("check", check(tables, triggers)), ("stop_runs", stop_runs(tables))];
         for trigger in triggers.unwrap_or_default() {
             let name = joined([&trigger.schema, &trigger.name], ".", |it| identifier('`', it));
@@ -105,10 +111,11 @@ impl Removal for My {
     }
 
     async fn unfinished_removal(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
     ) -> sqlx::Result<Option<String>> {
-        Ok(fetch::<Self>(conn, &find_constraint(tables)).await?.first().map(|_| {
+        Ok(fetch(conn, &find_constraint(tables)).await?.first().map(|_| {
             format!(
                 "`fence uninstall` has begun and not finished, so no job can start: run it again. \
                  To keep fence instead, if none of its tables is gone yet, run `ALTER TABLE {} \
@@ -120,16 +127,18 @@ impl Removal for My {
     }
 
     async fn missing_grant(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
     ) -> sqlx::Result<Option<String>> {
+        let conn = conn.typed::<Self>();
         let (grants, quoted) = (grants(conn).await?, tables.parts().0);
         let database = Table { schema: quoted.trim_matches('`').to_owned(), ..Table::default() };
         let has = |privilege: &str| grants.iter().any(|[grant]| gives(grant, privilege, &database));
         if PRIVILEGES.into_iter().all(has) {
             return Ok(None);
         }
-        let login = Self::login(conn).await?;
+        let login = self.login(conn).await?;
         Ok(Some(format!("GRANT {} ON {quoted}.* TO {login};", PRIVILEGES.join(", "))))
     }
 }
@@ -148,7 +157,7 @@ fn check(tables: &Tables, triggers: Option<&[Trigger]>) -> String {
     };
     let held = obstacle(
         "CONCAT('lease ', lease_name, ' is held')",
-        format!("{} WHERE leased_until > {}", tables.leases(), My::NOW),
+        format!("{} WHERE leased_until > {}", tables.leases(), My.now()),
     );
     let mut statements = vec!["SET @fence_obstacle = NULL".to_owned()];
     if triggers.is_none() {
@@ -156,12 +165,12 @@ fn check(tables: &Tables, triggers: Option<&[Trigger]>) -> String {
         statements.push(obstacle(&message, format!("DUAL WHERE {}", lacks_privileges(tables))));
     }
     statements.extend([
-        obstacle("CONCAT(name, ' depends on it')", format!("({}) d", My::find_dependents(tables))),
+        obstacle("CONCAT(name, ' depends on it')", format!("({}) d", My.find_dependents(tables))),
         obstacle(
             "CONCAT('table ', table_name, ' is protected: use `fence uninstall --print`')",
             format!(
                 "({}) t WHERE CAST(name AS BINARY) NOT IN (''{known})",
-                My::find_triggers(tables)
+                My.find_triggers(tables)
             ),
         ),
         format!("SET @fence_sql = IF({}, {}, 'DO 0')", has_leases(tables), identifier('\'', &held)),
@@ -185,7 +194,7 @@ fn stop_runs(tables: &Tables) -> String {
         has_leases(tables),
         find_constraint(tables),
         tables.leases(),
-        My::NOW
+        My.now()
     )
 }
 

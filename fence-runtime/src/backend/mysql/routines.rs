@@ -108,8 +108,8 @@ impl Routine {
         let mut arguments = Vec::new();
         for item in items {
             if let Item::Named(statement, values) = item {
-                let template = statement.template::<My>(tables);
-                arguments.extend(template.distinct.iter().map(|it| My::literal(&values[it])));
+                let template = statement.template(tables);
+                arguments.extend(template.distinct.iter().map(|it| My.literal(&values[it])));
             }
         }
         format!("CALL {}({})", tables.name(self.name), arguments.join(", "))
@@ -139,9 +139,9 @@ pub(super) async fn first_unusable(
     tables: &Tables,
 ) -> sqlx::Result<Option<UnusableRoutine>> {
     for routine in &ROUTINES {
-        match fetch::<My>(conn, &routine.call(&[], tables)).await.err() {
+        match fetch(conn, &routine.call(&[], tables)).await.err() {
             Some(error) if number_of(&error) == Some(WRONG_ARGUMENTS) => {}
-            Some(error) if number_of(&error).is_none() || My::is_disconnect(&error) => {
+            Some(error) if number_of(&error).is_none() || My.is_disconnect(&error) => {
                 return Err(error);
             }
             error => {
@@ -149,8 +149,7 @@ pub(super) async fn first_unusable(
                 let may_be_missing = error.as_ref().is_some_and(|it| routine.is_unavailable(it));
                 // A privileged user could create it on a replica, and so break the replication.
                 let on_primary = format!("SELECT 1 FROM DUAL WHERE {IF_PRIMARY} = 'NO_CHAIN'");
-                let may_create =
-                    may_be_missing && !fetch::<My>(conn, &on_primary).await?.is_empty();
+                let may_create = may_be_missing && !fetch(conn, &on_primary).await?.is_empty();
                 let cause = error.map_or("it is not fence's".to_owned(), |it| it.to_string());
                 let name = tables.name(routine.name);
                 return Ok(Some(UnusableRoutine { name, cause, may_create }));

@@ -1,5 +1,6 @@
 //! Session settings on MySQL and MariaDB.
 
+use async_trait::async_trait;
 use std::time::Duration;
 
 use sqlx::{
@@ -9,7 +10,8 @@ use sqlx::{
 
 use super::{
     super::{
-        List, Opening, Purpose, SessionSettings, Sessions, WrongServer, fetch,
+        Conn, Connecting, List, Opening, Purpose, SessionSettings, SessionState, Sessions,
+        WrongServer, fetch,
         session::{OptionalTls, is_started, start_inside},
     },
     My, READ_ONLY,
@@ -22,11 +24,7 @@ use crate::limits::READ_IDLE_TIMEOUT;
 /// The longest `wait_timeout` that every platform accepts: almost 25 days.
 const LONGEST_WAIT: u32 = 2_147_483;
 
-impl Sessions for My {
-    /// Without autocommit, a hook's query has begun a transaction, which would stay writable.
-    const MAKE_READ_ONLY: &'static str =
-        "SET SESSION TRANSACTION READ ONLY; COMMIT AND NO CHAIN NO RELEASE";
-
+impl Connecting for My {
     fn options(options: MySqlConnectOptions, _: Purpose) -> MySqlConnectOptions {
         options
     }
@@ -44,7 +42,19 @@ impl Sessions for My {
             .then(|| OptionalTls { host: options.get_host(), turn_off: "sslmode=disabled" })
     }
 
-    async fn prepare(conn: &mut MySqlConnection, purpose: Purpose) -> Result<(), sqlx::Error> {
+    fn with_database(options: MySqlConnectOptions, name: &str) -> MySqlConnectOptions {
+        options.database(name)
+    }
+}
+
+#[async_trait]
+impl Sessions for My {
+    /// Without autocommit, a hook's query has begun a transaction, which would stay writable.
+    fn make_read_only(&self) -> &'static str {
+        "SET SESSION TRANSACTION READ ONLY; COMMIT AND NO CHAIN NO RELEASE"
+    }
+
+    async fn prepare(&self, conn: &mut Conn, purpose: Purpose) -> Result<(), sqlx::Error> {
         // The renewal connection is idle between runs, and the server must not abort it.
         let own = format!(
             "SET SESSION sql_safe_updates = 0, autocommit = 1, {READ_ONLY} = 0, \
@@ -59,42 +69,45 @@ impl Sessions for My {
                  {NONZERO_LOCK_WAIT}"
             ),
         };
-        fetch::<Self>(conn, &sql).await.map(drop).map_err(explain)
+        fetch(conn, &sql).await.map(drop).map_err(explain)
+    }
+
+    fn own_session(&self, _: Purpose, _: bool) -> Box<dyn SessionState> {
+        Box::new(Timeouts::default())
     }
 
     async fn start_session(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         settings: &SessionSettings,
-    ) -> Result<Timeouts, sqlx::Error> {
-        start_session(conn, settings.idle_limit).await
+    ) -> Result<Box<dyn SessionState>, sqlx::Error> {
+        Ok(Box::new(start_session(conn.typed::<Self>(), settings.idle_limit).await?))
     }
 
     async fn resume_session(
-        conn: &mut MySqlConnection,
-        timeouts: &mut Timeouts,
+        &self,
+        conn: &mut Conn,
+        timeouts: &mut dyn SessionState,
         settings: &SessionSettings,
     ) -> Result<(), sqlx::Error> {
-        match is_started::<Self>(conn) {
+        let conn = conn.typed::<Self>();
+        let timeouts = timeouts.typed::<Self>();
+        match is_started(conn) {
             true => timeouts.is_stale = true,
             false => {
-                Self::prepare(conn, Purpose::Jobs(*settings)).await?;
-                *timeouts = Self::start_session(conn, settings).await?;
+                self.prepare(conn, Purpose::Jobs(*settings)).await?;
+                *timeouts = start_session(conn, settings.idle_limit).await?;
             }
         }
         Ok(())
     }
 
-    /// A transaction's `wait_timeout` stays in force after it.
-    fn idle_timeout(timeouts: &Timeouts) -> Option<Duration> {
-        (timeouts.idle > 0).then(|| Duration::from_secs(timeouts.idle) / 2)
-    }
-
     /// `max_connections`, `max_user_connections`, and the limit of an account.
-    fn is_full(error: &sqlx::Error) -> bool {
+    fn is_full(&self, error: &sqlx::Error) -> bool {
         matches!(number_of(error), Some(1040 | 1203 | 1226))
     }
 
-    fn is_read_only(error: &sqlx::Error) -> bool {
+    fn is_read_only(&self, error: &sqlx::Error) -> bool {
         matches!(number_of(error), Some(1290 | 1836 | 1874)) || WrongServer::is(error)
     }
 }
@@ -148,6 +161,13 @@ async fn start_session(
     // The pool's `after_connect` hook may have run transactions.
     let counters = Counters::read(conn).await?;
     Ok(Timeouts { idle, counters, ..Timeouts::default() })
+}
+
+impl SessionState for Timeouts {
+    /// A transaction's `wait_timeout` stays in force after it.
+    fn idle_timeout(&self) -> Option<Duration> {
+        (self.idle > 0).then(|| Duration::from_secs(self.idle) / 2)
+    }
 }
 
 impl Timeouts {

@@ -1,13 +1,14 @@
 //! Is everything in place on MySQL or MariaDB? Each error names what is wrong, and the statement
 //! that fixes it.
 
+use async_trait::async_trait;
 use std::sync::atomic::Ordering::Relaxed;
 
 use sqlx::{AssertSqlSafe, Executor, MySqlConnection, Row, mysql::MySqlRow};
 
 use super::{
     super::{
-        Errors, Problems, Sessions, Setup, Tables, fetch,
+        Conn, Errors, Problems, Sessions, Setup, Tables, fetch,
         format::Format,
         objects::LEASES,
         protect::identifier,
@@ -23,21 +24,24 @@ use super::{
 };
 use crate::error::Error;
 
+#[async_trait]
 impl Setup for My {
     async fn verify(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
     ) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         // The connection is closed afterwards, so that no one else gets the setting.
         let long = conn.execute("SET SESSION group_concat_max_len = 1000000").await;
         long.map_err(not_verified)?;
         let is_mariadb = server(conn, problems).await?;
         tables.is_mariadb.store(is_mariadb, Relaxed);
-        Format::read::<Self>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
+        Format::read(conn, tables).await.map_err(not_verified)?.verify(tables)?;
         let name = tables.leases();
         let table = quoted_parts(&name);
-        if !Self::relations(conn, tables).await.map_err(not_verified)?.iter().any(|it| it == LEASES)
+        if !self.relations(conn, tables).await.map_err(not_verified)?.iter().any(|it| it == LEASES)
         {
             return Ok(());
         }
@@ -47,26 +51,29 @@ impl Setup for My {
     }
 
     async fn verify_use(
-        conn: &mut MySqlConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
     ) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         for (table, columns, _) in records(tables) {
             problems.check(writable(conn, &table, columns).await)?;
         }
         Ok(())
     }
 
-    async fn relations(conn: &mut MySqlConnection, tables: &Tables) -> sqlx::Result<Vec<String>> {
+    async fn relations(&self, conn: &mut Conn, tables: &Tables) -> sqlx::Result<Vec<String>> {
         let (schema, _) = quoted_parts(&tables.leases());
         let sql = format!(
             "SELECT TABLE_NAME AS name FROM information_schema.TABLES \
              WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME LIKE '%fence%'"
         );
-        tables.without_prefix(&fetch::<Self>(conn, &sql).await?)
+        tables.without_prefix(&fetch(conn, &sql).await?)
     }
 
-    async fn login(conn: &mut MySqlConnection) -> sqlx::Result<String> {
+    async fn login(&self, conn: &mut Conn) -> sqlx::Result<String> {
+        let conn = conn.typed::<Self>();
         let [account] = texts(&conn.fetch_one("SELECT CURRENT_USER()").await?)?;
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
         Ok(format!("{}@{}", identifier('`', user), identifier('`', host)))
@@ -334,9 +341,9 @@ async fn writable(conn: &mut MySqlConnection, table: &str, columns: &str) -> Res
         "ROLLBACK".to_owned(),
     ] {
         conn.execute(AssertSqlSafe(statement)).await.map_err(|error| match number_of(&error) {
-            _ if My::is_contention(&error) || My::is_disconnect(&error) => not_verified(error),
+            _ if My.is_contention(&error) || My.is_disconnect(&error) => not_verified(error),
             None => not_verified(error),
-            Some(_) if My::is_read_only(&error) => {
+            Some(_) if My.is_read_only(&error) => {
                 wrong(format!("a test write to table {table} failed")).because(error)
             }
             Some(_) => {

@@ -3,6 +3,7 @@
 //! There is no conditional SIGNAL outside a routine. To fail with a message, a statement assigns
 //! that message to `completion_type`, and otherwise the value that fence requires anyway.
 
+use async_trait::async_trait;
 use std::{io, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use sqlx::{AssertSqlSafe, MySqlConnection};
@@ -16,8 +17,8 @@ use super::{
     session::{MARK, RESTORE, STATEMENT_TIMEOUT_SETTING},
 };
 use crate::backend::{
-    Link, List, Response, Sql, Values, WrongServer, has_raised, hex, named::Item, new_tx_id,
-    statements, values,
+    Driver, Link, List, Response, Sql, TypedLink, Values, WrongServer, has_raised, hex,
+    named::Item, new_tx_id, statement::Syntax, statements, values,
 };
 
 const TARGET: &str = "fence_runtime::migrate";
@@ -39,58 +40,86 @@ statements! {
 pub(super) const DEMOTED: &str =
     "the server became read-only during COMMIT, so the new primary may lack it";
 
-impl Sql for My {
-    const NOW: &'static str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
-    const WORDS: &'static [(&'static str, &'static str)] = &[
-        ("now", Self::NOW),
-        ("if_primary", IF_PRIMARY),
-        ("restore_session", RESTORE),
-        ("mark_session", MARK),
-        ("marker", markers::MARKER),
-        ("marker_holders", markers::HOLDERS),
-        ("take_marker", markers::TAKE),
-        ("clock", Self::NOW),
-        ("microsecond", "1"),
-        ("moment", Self::NOW),
-        ("released", "0"),
-        ("primary", " FORCE INDEX (PRIMARY)"),
-        ("fence_index", " FORCE INDEX (uq_fence)"),
-        ("fence_lock", " LOCK IN SHARE MODE"),
-        ("no_wait", NO_WAIT),
-        ("short_wait", SHORT_WAIT),
-        ("ignore", " IGNORE"),
-        ("or_skip", ""),
-        ("or_update", "ON DUPLICATE KEY UPDATE"),
-    ];
-    const SECRET: &'static str = "@fence_secret";
+const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
-    fn key(value: &str) -> String {
+#[async_trait]
+impl Sql for My {
+    fn name(&self) -> &'static str {
+        "MySQL or MariaDB"
+    }
+
+    fn quote(&self) -> char {
+        '`'
+    }
+
+    fn has_one_writer(&self) -> bool {
+        false
+    }
+
+    fn syntax(&self) -> Syntax {
+        <Self as Driver>::SYNTAX
+    }
+
+    fn now(&self) -> &'static str {
+        NOW
+    }
+
+    fn words(&self) -> &'static [(&'static str, &'static str)] {
+        &[
+            ("now", NOW),
+            ("if_primary", IF_PRIMARY),
+            ("restore_session", RESTORE),
+            ("mark_session", MARK),
+            ("marker", markers::MARKER),
+            ("marker_holders", markers::HOLDERS),
+            ("take_marker", markers::TAKE),
+            ("clock", NOW),
+            ("microsecond", "1"),
+            ("moment", NOW),
+            ("released", "0"),
+            ("primary", " FORCE INDEX (PRIMARY)"),
+            ("fence_index", " FORCE INDEX (uq_fence)"),
+            ("fence_lock", " LOCK IN SHARE MODE"),
+            ("no_wait", NO_WAIT),
+            ("short_wait", SHORT_WAIT),
+            ("ignore", " IGNORE"),
+            ("or_skip", ""),
+            ("or_update", "ON DUPLICATE KEY UPDATE"),
+        ]
+    }
+
+    fn secret(&self) -> &'static str {
+        "@fence_secret"
+    }
+
+    fn key(&self, value: &str) -> String {
         bytes(value)
     }
 
     /// The connection's character set may have fewer characters than the table's.
-    fn bytewise(column: &str) -> String {
+    fn bytewise(&self, column: &str) -> String {
         format!("CAST({column} AS BINARY)")
     }
 
-    fn to_integer(number: &str) -> String {
+    fn to_integer(&self, number: &str) -> String {
         format!("CAST({number} AS SIGNED)")
     }
 
-    fn concat(first: &str, second: &str) -> String {
+    fn concat(&self, first: &str, second: &str) -> String {
         format!("CONCAT({first}, {second})")
     }
 
-    fn contains(column: &str, part: &str) -> String {
+    fn contains(&self, column: &str, part: &str) -> String {
         let lower = |bytes: &str| format!("CAST(LOWER(CONVERT({bytes} USING utf8mb4)) AS BINARY)");
         format!("LOCATE({}, {}) > 0", lower(&bytes(part)), lower(column))
     }
 
-    fn force_index(index: &str) -> String {
+    fn force_index(&self, index: &str) -> String {
         format!(" FORCE INDEX ({index})")
     }
 
-    async fn run(link: &mut Link<'_, My>, list: List, writes: bool) -> sqlx::Result<Response<My>> {
+    async fn run(&self, link: &mut Link<'_>, list: List, writes: bool) -> sqlx::Result<Response> {
+        let link = &mut link.typed::<Self>();
         let list = match writes {
             true => commit(List::text("START TRANSACTION READ WRITE").then(list)),
             false => list.and(&[CHECK_PRIMARY], &Values::default()),
@@ -105,10 +134,11 @@ impl Sql for My {
     }
 
     async fn report(
-        link: &mut Link<'_, My>,
+        &self,
+        link: &mut Link<'_>,
         select: &str,
         timeout: Duration,
-    ) -> sqlx::Result<Response<My>> {
+    ) -> sqlx::Result<Response> {
         let ms = timeout.as_micros().div_ceil(1000);
         let timeout = format!("/*!80000 CAST({ms} AS UNSIGNED)*//*M!100600 {ms} / 1000*/");
         let set_timeout = format!(
@@ -129,13 +159,16 @@ fn commit(list: List) -> List {
 }
 
 /// Whether the second check of [`commit`] has failed.
-fn is_demoted_in_commit(found: &Response<My>, error: &sqlx::Error) -> bool {
+fn is_demoted_in_commit(found: &Response, error: &sqlx::Error) -> bool {
     WrongServer::is(error) && found.of(&[CHECK_PRIMARY]).next().is_some()
 }
 
 /// Sends a list. If a routine was dropped or its privilege revoked, this continues at that CALL
 /// with the routine's statements, and no later list calls one.
-pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>, sqlx::Result<()>) {
+pub(super) async fn send(
+    link: &mut TypedLink<'_, My>,
+    list: &List,
+) -> (Response, sqlx::Result<()>) {
     let checked;
     let list = match list.secret() {
         None => list,
@@ -150,7 +183,7 @@ pub(super) async fn send(link: &mut Link<'_, My>, list: &List) -> (Response<My>,
     let (mut response, mut rest) = (Response::new(), &list.items[..]);
     loop {
         let (message, calls) = compose(rest, link, &mut response);
-        let result = response.receive(link.conn, sqlx::raw_sql(AssertSqlSafe(message))).await;
+        let result = response.receive::<My>(link.conn, sqlx::raw_sql(AssertSqlSafe(message))).await;
         let finished = response.results.len();
         let failed = calls.iter().find(|call| call.first_result == finished);
         match (failed, result) {
@@ -187,8 +220,8 @@ struct Call<'l> {
 
 fn compose<'l>(
     mut items: &'l [Item],
-    Link { tables, session, .. }: &Link<'_, My>,
-    response: &mut Response<My>,
+    TypedLink { tables, session, .. }: &TypedLink<'_, My>,
+    response: &mut Response,
 ) -> (String, Vec<Call<'l>>) {
     let (mut message, mut calls) = (String::new(), Vec::new());
     // MariaDB would apply a job's statement timeout to a whole CALL, and so to its COMMIT.
@@ -205,7 +238,7 @@ fn compose<'l>(
             }
             (None, Item::Text(sql)) => response.append(&mut message, "", sql),
             (None, Item::Named(it, values)) => {
-                response.append(&mut message, it.name, &it.inline::<My>(tables, values));
+                response.append(&mut message, it.name, &it.inline(tables, values));
             }
         }
         items = rest;
@@ -214,7 +247,7 @@ fn compose<'l>(
 }
 
 /// A routine reports the rows that a write has matched in a column.
-fn count_changes(response: &mut Response<My>) -> sqlx::Result<()> {
+fn count_changes(response: &mut Response) -> sqlx::Result<()> {
     for result in &mut response.results {
         if let Some(row) = result.rows.first().filter(|row| row.has("rows_changed")) {
             result.changed = row.count("rows_changed")?;

@@ -3,6 +3,7 @@
 //! A savepoint ends with its transaction, so releasing it proves that the transaction is still
 //! open. The random ID in `@fence_transaction` proves that the connection is still the same.
 
+use async_trait::async_trait;
 use sqlx::Connection;
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::backend::{
     End, Identity, Isolation, LeaseAfter, Link, List, MAYBE_DEADLOCK, NO_TRANSACTION, Opening,
-    Response, Tables, Transactions, Values, WrongServer, has_raised, hidden_sqlx,
+    Response, Tables, Transactions, TypedLink, Values, WrongServer, has_raised, hidden_sqlx,
     receipts::WRITE_RECEIPT,
     response::out_of_step,
     statements,
@@ -96,16 +97,21 @@ const COMMITTED_EARLY: &str = "the job's own SQL had ended the transaction, by S
     COMMIT, SET autocommit = 1, DDL or TRUNCATE (use DELETE), perhaps in a procedure; later writes \
     may have been committed without fencing";
 
+#[async_trait]
 impl Transactions for My {
     /// The savepoint is gone after an early COMMIT and after a deadlock: they can look alike.
-    const DETECTS_EARLY_COMMITS: bool = false;
+    fn detects_early_commits(&self) -> bool {
+        false
+    }
 
     async fn begin(
-        link: &mut Link<'_, My>,
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
+        let link = &mut link.typed::<Self>();
         let idle = link.session.take_stale(opening);
         let values = values!(..id.values(), mark: tx_id, idle: idle);
         let identify = if idle.is_some() { RESUME } else { IDENTIFY };
@@ -121,15 +127,22 @@ impl Transactions for My {
     }
 
     async fn commit(
-        link: &mut Link<'_, My>,
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         lease: &LeaseAfter,
     ) -> End {
+        let link = &mut link.typed::<Self>();
         match hidden_sqlx::depth(link.conn) {
             0 => return End::unknown(NO_TRANSACTION, None),
             1 => {}
-            _ => return Self::roll_back(link, tx_id).await.in_place_of_commit(NESTED, None),
+            _ => {
+                return self
+                    .roll_back(&mut link.erased(), tx_id)
+                    .await
+                    .in_place_of_commit(NESTED, None);
+            }
         }
         let values = values!(mark: tx_id);
         let list = List::of(&[COMMIT_PROOF], &values).then(lease.writes(id, tx_id));
@@ -163,7 +176,8 @@ impl Transactions for My {
         }
     }
 
-    async fn roll_back(link: &mut Link<'_, My>, tx_id: &str) -> End {
+    async fn roll_back(&self, link: &mut Link<'_>, tx_id: &str) -> End {
+        let link = &mut link.typed::<Self>();
         let conn = &mut *link.conn;
         if !conn.is_in_transaction() {
             return End::unknown(NO_TRANSACTION, None);
@@ -179,7 +193,8 @@ impl Transactions for My {
         roll_back(link, tx_id, List::of(&[PROVE], &values!(mark: tx_id))).await
     }
 
-    async fn begin_read(link: &mut Link<'_, My>, id: &Identity) -> sqlx::Result<Values> {
+    async fn begin_read(&self, link: &mut Link<'_>, id: &Identity) -> sqlx::Result<Values> {
+        let link = &mut link.typed::<Self>();
         // The lease is read in a transaction of its own, so that a long read blocks no migration.
         let list = (link.session.set_for_read())
             .and(&[CHECK_PRIMARY, CHECK_SERVER], &id.values())
@@ -190,24 +205,25 @@ impl Transactions for My {
         WrongServer::check(false, session.is_none()).map(|()| session.unwrap_or_default())
     }
 
-    async fn end_read(link: &mut Link<'_, My>, tx_id: &str) -> End {
+    async fn end_read(&self, link: &mut Link<'_>, tx_id: &str) -> End {
+        let link = &mut link.typed::<Self>();
         match roll_back(link, tx_id, List::of(&[PROVE_READ], &Values::default())).await {
             End { lacks_response: true, .. } => End::unknown("the connection failed", None),
             end => end,
         }
     }
 
-    fn find_session(_: &Tables, session: &Values) -> List {
+    fn find_session(&self, _: &Tables, session: &Values) -> List {
         List::of(&[FIND_SESSION], session)
     }
 
-    fn find_idle_session(session: &Values) -> List {
+    fn find_idle_session(&self, session: &Values) -> List {
         List::of(&[FIND_IDLE], session)
     }
 }
 
 /// Returns the server session, if the list has found the lease.
-async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values>> {
+async fn open(link: &mut TypedLink<'_, My>, list: List) -> sqlx::Result<Option<Values>> {
     link.session.counters.implicit_commits += 1;
     let list = list.and(&[LEAVE_PROOF], &Values::default());
     let (found, result) = send(link, &list).await;
@@ -215,7 +231,7 @@ async fn open(link: &mut Link<'_, My>, list: List) -> sqlx::Result<Option<Values
 }
 
 /// If the `proof` fails, the transaction had ended earlier.
-async fn roll_back(link: &mut Link<'_, My>, tx_id: &str, mut proof: List) -> End {
+async fn roll_back(link: &mut TypedLink<'_, My>, tx_id: &str, mut proof: List) -> End {
     let mut end = End::rolled_back();
     for _ in 0..3 {
         let list = proof.clone().and_text("ROLLBACK; UNLOCK TABLES");
@@ -246,7 +262,7 @@ fn has_ended(error: &sqlx::Error) -> bool {
 }
 
 /// Whether the session still has fence's settings.
-fn is_unchanged(found: &Response<My>, tx_id: &str) -> sqlx::Result<bool> {
+fn is_unchanged(found: &Response, tx_id: &str) -> sqlx::Result<bool> {
     match found.text("mark")?.as_deref() == Some(tx_id) {
         true => Ok(found.int("is_unchanged")? == Some(1)),
         false => Err(out_of_step()),

@@ -27,24 +27,24 @@ const COMPLETION_UNKNOWN: &str = "40003";
 const DISCONNECTED: [&str; 5] = ["57P01", "57P02", "57P03", "57P05", IDLE];
 
 impl Errors for Pg {
-    fn is_contention(error: &sqlx::Error) -> bool {
+    fn is_contention(&self, error: &sqlx::Error) -> bool {
         code_of(error).is_some_and(|code| CONTENTION.contains(&&*code))
     }
 
-    fn is_lock_timeout(error: &sqlx::Error) -> bool {
+    fn is_lock_timeout(&self, error: &sqlx::Error) -> bool {
         matches!(code_of(error).as_deref(), Some(LOCKED | CANCELED))
     }
 
-    fn is_missing_table(error: &sqlx::Error) -> bool {
+    fn is_missing_table(&self, error: &sqlx::Error) -> bool {
         code_of(error).as_deref() == Some("42P01")
     }
 
-    fn is_disconnect(error: &sqlx::Error) -> bool {
+    fn is_disconnect(&self, error: &sqlx::Error) -> bool {
         code_of(error)
             .is_some_and(|code| code.starts_with(CONNECTION) || DISCONNECTED.contains(&&*code))
     }
 
-    fn is_of_pooler(error: &sqlx::Error) -> bool {
+    fn is_of_pooler(&self, error: &sqlx::Error) -> bool {
         let message = error.as_database_error().map(DatabaseError::message);
         message.is_some_and(|message| message.contains("startup parameter"))
     }

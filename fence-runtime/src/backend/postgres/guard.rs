@@ -115,7 +115,7 @@ pub(crate) fn sql(
             .then(done::write_record(id))
             .and(&[AFTER_WRITES], &values);
     }
-    list.inline::<Pg>(tables)
+    list.inline(tables)
 }
 
 /// A default must not weaken a level that the job has set through its driver. A transaction cannot
@@ -147,7 +147,7 @@ pub(crate) struct LookUp {
 
 /// Returns how the guard's transaction ended, and the lease's row. `None` while it is still open.
 pub(crate) async fn look_up(
-    link: &mut Link<'_, Pg>,
+    link: &mut Link<'_>,
     LookUp { id, tx_id, is_confirmed, is_dropped, cancelled_at, earlier }: &LookUp,
 ) -> sqlx::Result<Option<(End, Option<LeaseRow>)>> {
     let unused = format!("{tx_id}_unused");
@@ -156,7 +156,7 @@ pub(crate) async fn look_up(
         .then(receipts::deletion(id, earlier));
     // A thread that outlives its closure can reconnect after a crash of the server, and retry.
     let found = match link.write(list.durable(!is_confirmed)).await {
-        Err(error) if Pg::is_lock_timeout(&error) => {
+        Err(error) if Pg.is_lock_timeout(&error) => {
             if *is_dropped {
                 let terminates =
                     cancelled_at.get_or_init(Instant::now).elapsed() > CANCEL_GRACE_PERIOD;
@@ -179,7 +179,7 @@ pub(crate) async fn look_up(
 
 /// Cancels the statement of the transaction `tx_id`, or `terminates` its session. Without the
 /// privilege this fails, and the server's timeouts end the transaction.
-pub(super) async fn end_session(link: &mut Link<'_, Pg>, tx_id: &str, terminates: bool) {
+pub(super) async fn end_session(link: &mut Link<'_>, tx_id: &str, terminates: bool) {
     let values = values!(lock: lock_of(tx_id), terminates: terminates);
     let _ = link.write(List::text("SET LOCAL ROLE NONE").and(&[END_GUARD], &values)).await;
 }

@@ -1,7 +1,5 @@
 //! Markers on PostgreSQL: one shared advisory lock, whose key is a hash of the lease and its table.
 
-use sqlx::postgres::PgConnectOptions;
-
 use super::Pg;
 use crate::backend::{
     Migrations,
@@ -41,28 +39,29 @@ statements! {
 }
 
 impl Markers for Pg {
-    const MARKER_SQL: Option<MarkerSql> = Some(MarkerSql {
-        attach: ATTACH,
-        // A pooler that has passed the probe only because of that SET must pin this client too.
-        // The row lock is the only change, so the commit need not wait for the disk.
-        begin: "SET fence.probe = on; BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
+    fn marker_sql(&self) -> Option<MarkerSql> {
+        Some(MarkerSql {
+            attach: ATTACH,
+            // A pooler that has passed the probe only because of that SET must pin this client too.
+            // The row lock is the only change, so the commit need not wait for the disk.
+            begin: "SET fence.probe = on; BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
                 SET LOCAL synchronous_commit = off; ",
-        commit: "; COMMIT",
-        find: FIND_MARKERS,
-        end: &[LOCK_MARKER, END_SESSION],
-        end_own: "SET ROLE NONE; SELECT pg_terminate_backend(pg_backend_pid())",
-        max_sessions: u32::MAX,
-        grant: "pg_signal_backend",
-        same_login: "",
-    });
-    #[cfg(feature = "testing")]
-    const RECORDER_SQL: Option<crate::backend::recorder::RecorderSql> = Some(super::recorder::SQL);
-
-    fn is_end_denied(error: &sqlx::Error) -> bool {
-        Self::is_denied(error)
+            commit: "; COMMIT",
+            find: FIND_MARKERS,
+            end: &[LOCK_MARKER, END_SESSION],
+            end_own: "SET ROLE NONE; SELECT pg_terminate_backend(pg_backend_pid())",
+            max_sessions: u32::MAX,
+            grant: "pg_signal_backend",
+            same_login: "",
+        })
     }
 
-    fn with_database(options: PgConnectOptions, name: &str) -> PgConnectOptions {
-        options.database(name)
+    #[cfg(feature = "testing")]
+    fn recorder_sql(&self) -> Option<crate::backend::recorder::RecorderSql> {
+        Some(super::recorder::SQL)
+    }
+
+    fn is_end_denied(&self, error: &sqlx::Error) -> bool {
+        self.is_denied(error)
     }
 }

@@ -1,56 +1,69 @@
 //! Migrating on PostgreSQL.
 
+use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::{
-    super::{Migrations, Tables},
+    super::{Conn, Migrations, Tables},
     Pg,
     errors::{NO_PRIVILEGE, code_of},
     routines, text,
 };
 
+#[async_trait]
 impl Migrations for Pg {
-    const MIGRATIONS: &'static [(i64, &'static str, &'static str)] = &[
-        (1, "leases", include_str!("../../../migrations/postgres/0001_leases.sql")),
-        (2, "receipts", include_str!("../../../migrations/postgres/0002_receipts.sql")),
-        (3, "done", include_str!("../../../migrations/postgres/0003_done.sql")),
-        (4, "format", include_str!("../../../migrations/postgres/0004_format.sql")),
-        (5, "generations", include_str!("../../../migrations/postgres/0005_generations.sql")),
-        (6, "schedules", include_str!("../../../migrations/postgres/0006_schedules.sql")),
-        (7, "steps", include_str!("../../../migrations/postgres/0007_steps.sql")),
-        (8, "work", include_str!("../../../migrations/postgres/0008_work.sql")),
-        (9, "live_names", include_str!("../../../migrations/postgres/0009_live_names.sql")),
-        (10, "delays", include_str!("../../../migrations/postgres/0010_delays.sql")),
-        (
-            11,
-            "period_readers",
-            include_str!("../../../migrations/postgres/0011_period_readers.sql"),
-        ),
-    ];
-    const FROM_FORMAT_1: &'static str =
-        include_str!("../../../migrations/from_format_1/postgres.sql");
-    const BEGIN_STEP: &'static str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
-        SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '50ms'";
+    fn migrations(&self) -> &'static [(i64, &'static str, &'static str)] {
+        &[
+            (1, "leases", include_str!("../../../migrations/postgres/0001_leases.sql")),
+            (2, "receipts", include_str!("../../../migrations/postgres/0002_receipts.sql")),
+            (3, "done", include_str!("../../../migrations/postgres/0003_done.sql")),
+            (4, "format", include_str!("../../../migrations/postgres/0004_format.sql")),
+            (5, "generations", include_str!("../../../migrations/postgres/0005_generations.sql")),
+            (6, "schedules", include_str!("../../../migrations/postgres/0006_schedules.sql")),
+            (7, "steps", include_str!("../../../migrations/postgres/0007_steps.sql")),
+            (8, "work", include_str!("../../../migrations/postgres/0008_work.sql")),
+            (9, "live_names", include_str!("../../../migrations/postgres/0009_live_names.sql")),
+            (10, "delays", include_str!("../../../migrations/postgres/0010_delays.sql")),
+            (
+                11,
+                "period_readers",
+                include_str!("../../../migrations/postgres/0011_period_readers.sql"),
+            ),
+        ]
+    }
+
+    fn from_format_1(&self) -> &'static str {
+        include_str!("../../../migrations/from_format_1/postgres.sql")
+    }
+
+    fn begin_step(&self) -> &'static str {
+        "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
+        SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '50ms'"
+    }
 
     /// The lock belongs to the session, so it outlasts the transaction.
     #[cfg(feature = "migrate")]
-    async fn lock_migrations(conn: &mut PgConnection, _: &Tables) -> Result<(), sqlx::Error> {
+    async fn lock_migrations(&self, conn: &mut Conn, _: &Tables) -> Result<(), sqlx::Error> {
+        let conn = conn.typed::<Self>();
         begin_with_lock(conn, "pg_try_advisory_lock").await?;
-        conn.execute(Self::COMMIT_STEP).await.map(drop)
+        conn.execute(self.commit_step()).await.map(drop)
     }
 
     #[cfg(feature = "migrate")]
-    async fn begin_locked_step(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
+    async fn begin_locked_step(&self, conn: &mut Conn) -> Result<(), sqlx::Error> {
+        let conn = conn.typed::<Self>();
         begin_with_lock(conn, "pg_try_advisory_xact_lock").await
     }
 
     #[cfg(feature = "migrate")]
-    async fn unlock_migrations(conn: &mut PgConnection, _: &Tables) -> Result<(), sqlx::Error> {
+    async fn unlock_migrations(&self, conn: &mut Conn, _: &Tables) -> Result<(), sqlx::Error> {
+        let conn = conn.typed::<Self>();
         Ok(sqlx::migrate::Migrate::unlock(conn).await?)
     }
 
     /// `IF NOT EXISTS` needs CREATE on the database even if the schema exists.
-    async fn create_schema(conn: &mut PgConnection, tables: &Tables) -> Result<(), sqlx::Error> {
+    async fn create_schema(&self, conn: &mut Conn, tables: &Tables) -> Result<(), sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let (schema, _) = tables.parts();
         let find = format!("SELECT 1 WHERE to_regnamespace({}) IS NOT NULL", text(schema));
         if conn.fetch_all(AssertSqlSafe(find)).await?.is_empty() {
@@ -60,11 +73,13 @@ impl Migrations for Pg {
     }
 
     async fn has_column(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         table: &str,
         column: &str,
     ) -> Result<bool, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let sql = format!(
             "SELECT 1 FROM pg_attribute WHERE attrelid = {} AND attname = {}",
             oid(tables, table),
@@ -74,21 +89,25 @@ impl Migrations for Pg {
     }
 
     async fn format_note(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
     ) -> Result<Option<String>, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let sql = format!("SELECT obj_description({}, 'pg_class')", oid(tables, "fenced_job_done"));
         conn.fetch_one(AssertSqlSafe(sql)).await?.try_get(0)
     }
 
     async fn has_stale_routine(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
     ) -> Result<bool, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         Ok(routines::stale(conn, tables).await?.is_some())
     }
 
-    fn is_denied(error: &sqlx::Error) -> bool {
+    fn is_denied(&self, error: &sqlx::Error) -> bool {
         code_of(error).as_deref() == Some(NO_PRIVILEGE)
     }
 }
@@ -102,7 +121,7 @@ async fn begin_with_lock(conn: &mut PgConnection, try_lock: &str) -> Result<(), 
     use crate::limits::{MIGRATION_RETRY_DELAY, jittered};
 
     loop {
-        conn.execute(Pg::BEGIN_STEP).await?;
+        conn.execute(Pg.begin_step()).await?;
         let sql = format!("SELECT {try_lock}({})", lock_key(conn).await?);
         if conn.fetch_one(AssertSqlSafe(sql)).await?.try_get(0)? {
             return Ok(());

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sqlx::{Postgres, postgres::PgRow};
 
 use self::sql::text;
-use super::{Backend, Driver, driver::driver, statement::Dialect};
+use super::{Backend, Driver, conn::store, driver::driver, statement::Syntax};
 
 mod citus;
 mod doctor;
@@ -32,20 +32,19 @@ mod sql;
 mod transaction;
 
 impl Backend for Postgres {
-    type Protocol = Pg;
-    type Compiled = crate::compiled::Copies;
+    type Driver = Pg;
 }
 
 /// The protocol on PostgreSQL.
-pub enum Pg {}
+#[derive(Debug)]
+pub struct Pg;
+
+store!(Pg, sqlx::PgConnection, PgRow, str);
 
 impl Driver for Pg {
-    driver!(Postgres, PgRow, str);
+    driver!(Postgres);
 
-    const NAME: &'static str = "PostgreSQL";
-    const DIALECT: Dialect = Dialect::Postgres;
-    const QUOTE: char = '"';
-    const ONE_WRITER: bool = false;
+    const SYNTAX: Syntax = Syntax::Postgres;
 
     type Session = session::Session;
 }

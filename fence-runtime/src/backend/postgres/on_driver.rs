@@ -6,7 +6,7 @@
 
 pub(crate) use super::sql::BIND_SECRET;
 use super::{
-    Pg, citus,
+    citus,
     errors::{ABORTED, NO_SUCH_SAVEPOINT, OUTSIDE, code_of},
     guard::{end_session, lock_of},
     milliseconds,
@@ -65,7 +65,7 @@ pub(crate) fn begin(
         .and(&[GUARD, WRITE_RECEIPT], &guard_values(tables, id, tx_id, true))
         .then(citus::force_two_phase(tables))
         .and_text("SAVEPOINT fence_begun")
-        .inline::<Pg>(tables)
+        .inline(tables)
 }
 
 /// Follows the BEGIN of a read. It unlocks the lease table, so that a long read blocks no
@@ -82,7 +82,7 @@ pub(crate) fn begin_read(
         .and_text("SAVEPOINT fence_begun")
         .and(&[REQUIRE_PRIMARY], &id.values())
         .and_text("ROLLBACK TO fence_begun")
-        .inline::<Pg>(tables)
+        .inline(tables)
 }
 
 /// What precedes COMMIT: the proof, and fence's own writes.
@@ -101,7 +101,7 @@ pub(crate) fn closing(tables: &Tables, id: &Identity, tx_id: &str, lease: &Lease
             .then(writes)
             .and(&[AFTER_WRITES], &Values::default());
     }
-    Closing { secret: list.secret().map(str::to_owned), sql: list.inline::<Pg>(tables) }
+    Closing { secret: list.secret().map(str::to_owned), sql: list.inline(tables) }
 }
 
 /// Whether [`begin`] has failed because of its fencing check.
@@ -126,7 +126,7 @@ pub(crate) fn end_after(error: sqlx::Error) -> End {
 /// Ends a transaction whose connection fence discards without sending COMMIT. If the transaction
 /// has a receipt, the job has committed it, and that end is returned.
 pub(crate) async fn abort(
-    link: &mut Link<'_, Pg>,
+    link: &mut Link<'_>,
     id: &Identity,
     tx_id: &str,
 ) -> sqlx::Result<Option<End>> {

@@ -14,7 +14,7 @@ use super::{
     sql::send,
     transaction::{CHECK_SESSION, ENDED_EARLY},
 };
-use crate::backend::{End, Link, List, SessionSettings, hidden_sqlx, statements, values};
+use crate::backend::{End, List, SessionSettings, TypedLink, hidden_sqlx, statements, values};
 
 statements! {
     /// The server session outlives the transaction, so `began` identifies it within the session.
@@ -44,7 +44,7 @@ pub(super) fn begun(session: &Session) -> List {
 
 /// Rolls back. Unless the transaction `is_proven`, the job may have left it, and the outcome is
 /// then unknown.
-pub(super) async fn roll_back(link: &mut Link<'_, Pg>, tx_id: &str, is_proven: bool) -> End {
+pub(super) async fn roll_back(link: &mut TypedLink<'_, Pg>, tx_id: &str, is_proven: bool) -> End {
     let undo = if is_proven { "ROLLBACK" } else { "ROLLBACK TO fence_begun; ROLLBACK" };
     for echo in (0..TRIES).map(|number| format!("{tx_id}/{number}")) {
         let list = List::text(undo).and(&[CHECK_SESSION], &values!(mark: echo));

@@ -1,15 +1,12 @@
 //! Search path, supported settings and poolers on PostgreSQL.
 
-use std::time::Duration;
+use async_trait::async_trait;
 
-use sqlx::{
-    AssertSqlSafe, Connection, Executor, PgConnection, Row,
-    postgres::{PgConnectOptions, PgListener, PgPoolOptions, PgRow},
-};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row, postgres::PgRow};
 
 use super::{
     super::{
-        Client, Probe, SessionSettings,
+        Client, Conn, Probe, SessionSettings,
         client::TextRow,
         probe::{HOME, Place, StatementName},
     },
@@ -42,18 +39,28 @@ pub(super) fn hook_name(id: u64) -> String {
     format!("fence hooks {id:016x}")
 }
 
+#[async_trait]
 impl Probe for Pg {
-    const HAS_POOLERS: bool = true;
-    const DEFAULT_ISOLATION: Option<&'static str> =
-        Some("SELECT current_setting('default_transaction_isolation') AS level");
-    const VERSION: Option<&'static str> = Some("SELECT version() AS version");
+    fn has_poolers(&self) -> bool {
+        true
+    }
+
+    fn select_isolation(&self) -> Option<&'static str> {
+        Some("SELECT current_setting('default_transaction_isolation') AS level")
+    }
+
+    fn select_version(&self) -> Option<&'static str> {
+        Some("SELECT version() AS version")
+    }
 
     async fn places(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         is_pooled: bool,
         schema: Option<&str>,
         prefix: &str,
     ) -> Result<Vec<Place>, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let path =
             schema.map_or("current_schemas(false)".into(), |s| format!("ARRAY[{}]", text(s)));
         let has = |table: &str| {
@@ -80,7 +87,8 @@ impl Probe for Pg {
     }
 
     /// Not every operating system supports the two settings, so they are tried.
-    async fn session_settings(conn: &mut PgConnection) -> Result<SessionSettings, sqlx::Error> {
+    async fn session_settings(&self, conn: &mut Conn) -> Result<SessionSettings, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         // On a system without support, the server logs a message and shows 0.
         let stall = format!(
             "BEGIN; SET LOCAL {STALL_TIMEOUT_SETTING} = 300; \
@@ -98,9 +106,11 @@ impl Probe for Pg {
 
     /// Compares by an advisory lock, which belongs to one database of one server.
     async fn is_elsewhere(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         other: &mut dyn Client,
     ) -> Result<bool, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let (key, _) = uuid::Uuid::new_v4().as_u64_pair();
         let key = key.cast_signed();
         let lock = format!("SELECT pg_advisory_xact_lock({key})");
@@ -112,6 +122,7 @@ impl Probe for Pg {
     /// A pooler that rotates its server connections changes the backend between two statements.
     /// One that reuses the latest gives it to the other client.
     async fn shares_sessions(
+        &self,
         conn: &mut dyn Client,
         other: &mut dyn Client,
         may_pin: bool,
@@ -135,24 +146,8 @@ impl Probe for Pg {
         Ok(false)
     }
 
-    /// A notification reaches an idle client only if that client still has its server session.
-    async fn keeps_session(
-        options: PgConnectOptions,
-        other: &mut PgConnection,
-        timeout: Duration,
-    ) -> Result<bool, sqlx::Error> {
-        let channel = format!("fence_probe_{:016x}", fastrand::u64(..));
-        let pool = PgPoolOptions::new().max_connections(1).connect_lazy_with(options);
-        let mut listener = PgListener::connect_with(&pool).await?;
-        listener.listen(&channel).await?;
-        other.execute(AssertSqlSafe(format!("NOTIFY {channel}"))).await?;
-        let received = tokio::time::timeout(timeout, listener.recv()).await;
-        drop(listener);
-        pool.close().await;
-        Ok(received.ok().transpose()?.is_some())
-    }
-
-    async fn statement_name(conn: &mut PgConnection) -> Result<StatementName, sqlx::Error> {
+    async fn statement_name(&self, conn: &mut Conn) -> Result<StatementName, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let sql = "SELECT min(name) FROM pg_prepared_statements WHERE statement = current_query()";
         let name: Option<String> = match sqlx::query_scalar(sql).fetch_one(&mut *conn).await {
             Err(error) if is_unprepared(&error) => return Ok(StatementName::OfSqlx),
@@ -167,10 +162,12 @@ impl Probe for Pg {
     }
 
     async fn session_command(
-        conn: &mut PgConnection,
-        hooked: Option<&mut PgConnection>,
+        &self,
+        conn: &mut Conn,
+        hooked: Option<&mut Conn>,
         id: u64,
     ) -> Result<Option<String>, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let name = hook_name(id);
         // A role that the hook has set may not see the sessions of the login role.
         let sql = format!(
@@ -187,7 +184,7 @@ impl Probe for Pg {
         let rows = conn.fetch_all(AssertSqlSafe(sql)).await?;
         // Only now, because this query replaces the hook's in `pg_stat_activity`.
         let renamed = match hooked {
-            Some(hooked) => restore_name(hooked, &name).await,
+            Some(hooked) => restore_name(hooked.typed::<Self>(), &name).await,
             None => None,
         };
         for row in rows {
@@ -199,7 +196,8 @@ impl Probe for Pg {
         Ok(None)
     }
 
-    async fn changed_settings(conn: &mut PgConnection) -> Result<Vec<String>, sqlx::Error> {
+    async fn changed_settings(&self, conn: &mut Conn) -> Result<Vec<String>, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let sql = "SELECT name FROM pg_settings WHERE source = 'session' AND setting <> reset_val \
                    AND name NOT IN ('application_name', 'client_encoding', 'DateStyle', \
                     'IntervalStyle', 'standard_conforming_strings', 'TimeZone', \
@@ -207,7 +205,8 @@ impl Probe for Pg {
         conn.fetch_all(sql).await?.iter().map(|row| row.try_get(0)).collect()
     }
 
-    async fn has_settings(conn: &mut PgConnection) -> Result<bool, sqlx::Error> {
+    async fn has_settings(&self, conn: &mut Conn) -> Result<bool, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let read_only = conn.fetch_one(sqlx::raw_sql("SHOW default_transaction_read_only")).await?;
         Ok(read_only.try_get::<&str, _>(0)? == "on")
     }

@@ -4,13 +4,14 @@
 //! compares that, so the trigger's function runs only to raise the error. Row triggers are AFTER
 //! triggers, which see what the user's own triggers have changed.
 
+use async_trait::async_trait;
 use std::collections::BTreeSet;
 
 use sqlx::{PgConnection, Row, postgres::types::Oid};
 
 use super::{
     super::{
-        Tables, hex,
+        Conn, Tables, hex,
         protect::{
             Event, Installed, NO_TABLE, NOT_FOUND, PREFIX, Protection, REJECTED, Storage, Support,
             Table, Trigger, identifier, joined, lease_parts, rejection,
@@ -28,13 +29,19 @@ pub(super) fn setting(tables: &Tables) -> String {
     format!("fence.lease_{}", tables.digest)
 }
 
+#[async_trait]
 impl Protection for Pg {
-    const QUALIFIES_NAMES: bool = true;
-    const NAMES_ARE_PER_TABLE: bool = true;
+    fn qualifies_names(&self) -> bool {
+        true
+    }
+
+    fn names_are_per_table(&self) -> bool {
+        true
+    }
 
     /// Autovacuum yields only after `deadlock_timeout`, so first wait for a lock that conflicts
     /// with it but not with writes. LOCK fails with only TRIGGER, and on a foreign table.
-    fn lock_for_ddl(table: Option<&str>) -> Option<String> {
+    fn lock_for_ddl(&self, table: Option<&str>) -> Option<String> {
         let lock = joined(table, "", |it| format!("LOCK {it} IN SHARE UPDATE EXCLUSIVE MODE;"));
         let lock = literal(&format!(
             "BEGIN {lock} EXCEPTION WHEN insufficient_privilege OR wrong_object_type THEN END"
@@ -46,7 +53,8 @@ impl Protection for Pg {
         ))
     }
 
-    async fn describe(conn: &mut PgConnection, rule: &Rule) -> Result<Table, sqlx::Error> {
+    async fn describe(&self, conn: &mut Conn, rule: &Rule) -> Result<Table, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let found: Option<(Oid, String, bool, bool, Vec<String>)> = sqlx::query_as(
             "SELECT c.oid, nspname::text, relkind IN ('r', 'p'), relkind = 'p' OR relispartition,
                     ARRAY(SELECT attname::text FROM pg_attribute
@@ -98,7 +106,8 @@ impl Protection for Pg {
         Ok(table)
     }
 
-    async fn support(conn: &mut PgConnection, tables: &Tables) -> Result<Support, sqlx::Error> {
+    async fn support(&self, conn: &mut Conn, tables: &Tables) -> Result<Support, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let (schema, prefix) = tables.parts();
         let (source, role, repair): (Option<String>, String, Option<String>) = sqlx::query_as(
             "SELECT (SELECT prosrc FROM pg_proc
@@ -132,7 +141,7 @@ impl Protection for Pg {
         })
     }
 
-    fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
+    fn triggers(&self, tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
         let scope = &rule.scope;
         // A row that moves between partitions runs the AFTER triggers of DELETE and INSERT only.
         let moves = table.is_partitioned

@@ -27,9 +27,11 @@ statements! {
 }
 
 impl Receipts for Pg {
-    const PRUNE_RECEIPTS: Statement = PRUNE_RECEIPTS;
+    fn prune_receipts(&self) -> Statement {
+        PRUNE_RECEIPTS
+    }
 
-    fn await_end(values: &Values) -> List {
+    fn await_end(&self, values: &Values) -> List {
         List::text("SAVEPOINT fence_look_up")
             .and(&[LIMIT_WAIT, AWAIT_RECEIPT], &values!(..values, timeout: LOOKUP_LOCK_TIMEOUT))
             .and_text("ROLLBACK TO fence_look_up")

@@ -56,7 +56,7 @@ pub(super) const SQL: RecorderSql = RecorderSql {
     create: &[CREATE_TEST_WRITES, CREATE_RECORDER],
     drop: &[DROP_RECORDER],
     create_triggers,
-    drop_trigger: |table, name| format!("DROP TRIGGER {name} ON {}", table.quoted::<Pg>()),
+    drop_trigger: |table, name| format!("DROP TRIGGER {name} ON {}", table.quoted(&Pg)),
     privileges: "Build the test's fence with a role that owns the tables, and has CREATE on \
                  fence's schema",
     advice: |_| None,
@@ -66,7 +66,7 @@ pub(super) const SQL: RecorderSql = RecorderSql {
 /// removal needs, so a table gets no trigger that would have to stay. With ALWAYS, the trigger also
 /// runs in a session that has `session_replication_role = replica`.
 fn create_triggers(tables: &Tables, _: &Values, table: &TableName, name: &str) -> String {
-    let table = table.quoted::<Pg>();
+    let table = table.quoted(&Pg);
     let function = tables.name("fence_record_test_write");
     let setting = setting(tables);
     format!(

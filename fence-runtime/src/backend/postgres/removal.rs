@@ -10,18 +10,20 @@ use crate::backend::{
 
 impl Removal for Pg {
     /// The lock timeout outlasts `deadlock_timeout`, after which autovacuum yields.
-    const AROUND_REMOVAL: (&'static str, Option<&'static str>) = (
-        "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL statement_timeout = 0; \
+    fn around_removal(&self) -> (&'static str, Option<&'static str>) {
+        (
+            "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL statement_timeout = 0; \
          SET LOCAL lock_timeout = '3s'",
-        Some("COMMIT"),
-    );
+            Some("COMMIT"),
+        )
+    }
 
-    fn find_routines(tables: &Tables) -> Option<String> {
+    fn find_routines(&self, tables: &Tables) -> Option<String> {
         Some(format!("SELECT proname::text AS name FROM {}", routines(tables)))
     }
 
     /// A partition's copy of a trigger is dropped with the original.
-    fn find_triggers(tables: &Tables) -> String {
+    fn find_triggers(&self, tables: &Tables) -> String {
         format!(
             "SELECT nspname::text AS schema_name, relname::text AS table_name, tgname::text AS name
       FROM pg_trigger t JOIN pg_class c ON c.oid = tgrelid
@@ -36,7 +38,7 @@ impl Removal for Pg {
 
     /// The server records no dependency of a routine's body, so that is searched as text. It would
     /// drop a trigger of the service together with fence's table.
-    fn find_dependents(tables: &Tables) -> String {
+    fn find_dependents(&self, tables: &Tables) -> String {
         let (schema, namespace) = (schema(tables), namespace(tables));
         let uses = use_pattern(tables, POSTGRES_ROUTINES, &format!("pronamespace = {namespace}"));
         format!(
@@ -68,7 +70,11 @@ impl Removal for Pg {
     }
 
     /// The constraint locks the lease table, and checks its latest rows at any isolation level.
-    fn removal(tables: &Tables, triggers: Option<&[Trigger]>) -> Vec<(&'static str, String)> {
+    fn removal(
+        &self,
+        tables: &Tables,
+        triggers: Option<&[Trigger]>,
+    ) -> Vec<(&'static str, String)> {
         let drop = |it: &Trigger| {
             let names = joined([&it.name, &it.schema, &it.table], ", ", text);
             format!("  EXECUTE format('DROP TRIGGER IF EXISTS %I ON %I.%I', {names});\n")
@@ -111,8 +117,8 @@ $fence$",
             prefix = tables.parts().1,
             relations = relations(tables),
             routines = routines(tables),
-            dependents = Self::find_dependents(tables),
-            find_triggers = Self::find_triggers(tables),
+            dependents = self.find_dependents(tables),
+            find_triggers = self.find_triggers(tables),
         );
         vec![("uninstall", block)]
     }

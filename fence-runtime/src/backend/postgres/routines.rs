@@ -8,7 +8,7 @@ use super::{
         access::{Role, grant},
         schema_errors::{MIGRATE, wrong},
     },
-    Pg, text,
+    text,
 };
 use crate::error::Error;
 
@@ -30,7 +30,7 @@ pub(super) async fn verify(
     match row.try_get::<Option<bool>, _>(0).map_err(failed)? {
         Some(true) => {}
         Some(false) => {
-            let grant = grant::<Pg>(conn, tables, Role::Service).await.map_err(failed)?;
+            let grant = grant(conn, tables, Role::Service).await.map_err(failed)?;
             problems.add(wrong(format!("this login may not call {routine}. Run: {grant}")))?;
         }
         None => problems.add(wrong(format!("there is no routine {routine}: {MIGRATE}")))?,

@@ -1,15 +1,18 @@
 //! Connect options and session settings on PostgreSQL.
 
+use async_trait::async_trait;
 use std::{collections::HashSet, time::Duration};
 
 use sqlx::{
     PgConnection,
-    postgres::{PgConnectOptions, PgSslMode},
+    postgres::{PgConnectOptions, PgListener, PgPoolOptions, PgSslMode},
 };
 
 use super::{
     super::{
-        List, Pooler, Purpose, SessionSettings, Sessions, has_raised,
+        Conn, Connecting, List, Pooler, Purpose, SessionSettings, SessionState, Sessions,
+        distribution::CommitId,
+        has_raised,
         session::{OptionalTls, is_started, start_inside},
     },
     IDLE_TIMEOUT_SETTING, Pg, STALL_TIMEOUT_SETTING,
@@ -73,9 +76,18 @@ impl Session {
     }
 }
 
-impl Sessions for Pg {
-    const MAKE_READ_ONLY: &'static str = "SET default_transaction_read_only = on";
+impl SessionState for Session {
+    fn can_write_outside(&self) -> bool {
+        self.is_pooled()
+    }
 
+    fn commit_id(&self) -> CommitId {
+        CommitId::Transaction(self.xid)
+    }
+}
+
+#[async_trait]
+impl Connecting for Pg {
     /// Start-up options are safer than `SET`, because RESET and DISCARD ALL return to them.
     fn options(options: PgConnectOptions, purpose: Purpose) -> PgConnectOptions {
         match purpose {
@@ -103,47 +115,86 @@ impl Sessions for Pg {
             .then(|| OptionalTls { host: options.get_host(), turn_off: "sslmode=disable" })
     }
 
-    fn own_session(_: Purpose, is_direct: bool) -> Session {
-        Session { prepared: is_direct.then(HashSet::new), ..Session::default() }
+    fn with_database(options: PgConnectOptions, name: &str) -> PgConnectOptions {
+        options.database(name)
+    }
+
+    /// A notification reaches an idle client only if that client still has its server session.
+    async fn keeps_session(
+        options: &PgConnectOptions,
+        other: &mut Conn,
+        timeout: Duration,
+    ) -> Result<bool, sqlx::Error> {
+        let channel = format!("fence_probe_{:016x}", fastrand::u64(..));
+        let pool = PgPoolOptions::new().max_connections(1).connect_lazy_with(options.clone());
+        let mut listener = PgListener::connect_with(&pool).await?;
+        listener.listen(&channel).await?;
+        other.execute(&format!("NOTIFY {channel}")).await?;
+        let received = tokio::time::timeout(timeout, listener.recv()).await;
+        drop(listener);
+        pool.close().await;
+        Ok(received.ok().transpose()?.is_some())
+    }
+}
+
+#[async_trait]
+impl Sessions for Pg {
+    fn make_read_only(&self) -> &'static str {
+        "SET default_transaction_read_only = on"
+    }
+
+    fn own_session(&self, _: Purpose, is_direct: bool) -> Box<dyn SessionState> {
+        Box::new(Session { prepared: is_direct.then(HashSet::new), ..Session::default() })
     }
 
     async fn start_session(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         settings: &SessionSettings,
-    ) -> Result<Session, sqlx::Error> {
-        let session = Session { settings: *settings, ..Session::default() };
-        if session.is_pooled() {
-            return start_inside::<Self>(conn, String::new()).await.map(|()| session);
-        }
-        start_inside::<Self>(conn, apply(settings)).await?;
-        Ok(Session { prepared: Some(HashSet::new()), ..session })
+    ) -> Result<Box<dyn SessionState>, sqlx::Error> {
+        Ok(Box::new(start_session(conn.typed::<Self>(), settings).await?))
     }
 
     async fn resume_session(
-        conn: &mut PgConnection,
-        session: &mut Session,
+        &self,
+        conn: &mut Conn,
+        session: &mut dyn SessionState,
         settings: &SessionSettings,
     ) -> Result<(), sqlx::Error> {
-        if is_started::<Self>(conn) {
+        let conn = conn.typed::<Self>();
+        let session = session.typed::<Self>();
+        if is_started(conn) {
             session.is_stale = !session.is_pooled();
         } else {
-            *session = Self::start_session(conn, settings).await?;
+            *session = start_session(conn, settings).await?;
         }
         Ok(())
     }
 
-    fn is_starting(error: &sqlx::Error) -> bool {
+    fn is_starting(&self, error: &sqlx::Error) -> bool {
         code_of(error).as_deref() == Some("57P03")
     }
 
-    fn is_full(error: &sqlx::Error) -> bool {
+    fn is_full(&self, error: &sqlx::Error) -> bool {
         code_of(error).as_deref() == Some("53300") || has_raised(error, "(max_client_conn)")
     }
 
     /// A standby rejects `BEGIN READ WRITE` as an unsupported feature.
-    fn is_read_only(error: &sqlx::Error) -> bool {
+    fn is_read_only(&self, error: &sqlx::Error) -> bool {
         matches!(code_of(error).as_deref(), Some("25006" | "0A000"))
     }
+}
+
+async fn start_session(
+    conn: &mut PgConnection,
+    settings: &SessionSettings,
+) -> Result<Session, sqlx::Error> {
+    let session = Session { settings: *settings, ..Session::default() };
+    if session.is_pooled() {
+        return start_inside::<Pg>(conn, String::new()).await.map(|()| session);
+    }
+    start_inside::<Pg>(conn, apply(settings)).await?;
+    Ok(Session { prepared: Some(HashSet::new()), ..session })
 }
 
 fn parameters(settings: &SessionSettings) -> Vec<(&'static str, String)> {

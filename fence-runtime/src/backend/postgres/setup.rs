@@ -1,11 +1,12 @@
 //! Is everything in place on PostgreSQL? Each error names what is wrong, and the statement that
 //! fixes it.
 
+use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::{
     super::{
-        Problems, Setup, Tables,
+        Conn, Problems, Setup, Tables,
         access::Role,
         fetch,
         format::Format,
@@ -21,14 +22,17 @@ use super::{
 };
 use crate::error::Error;
 
+#[async_trait]
 impl Setup for Pg {
     /// In one transaction: sqlx sends each query in two messages, which a pooler may give to two
     /// connections.
     async fn verify(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
     ) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         conn.execute("BEGIN ISOLATION LEVEL READ COMMITTED").await.map_err(not_verified)?;
         server(conn, problems).await?;
         verify(conn, tables, problems).await?;
@@ -36,10 +40,12 @@ impl Setup for Pg {
     }
 
     async fn verify_use(
-        conn: &mut PgConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
     ) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         routines::verify(conn, tables, problems).await?;
         for (table, columns, key) in records(tables) {
             problems.check(writable(conn, &table, columns, key).await)?;
@@ -47,20 +53,21 @@ impl Setup for Pg {
         Ok(())
     }
 
-    async fn relations(conn: &mut PgConnection, tables: &Tables) -> sqlx::Result<Vec<String>> {
+    async fn relations(&self, conn: &mut Conn, tables: &Tables) -> sqlx::Result<Vec<String>> {
         let sql = format!(
             "SELECT relname::text AS name FROM pg_class WHERE relnamespace = to_regnamespace({}) \
                 AND relkind IN ('r', 'p', 'v') AND relname LIKE '%fence%'",
             text(tables.parts().0)
         );
-        tables.without_prefix(&fetch::<Self>(conn, &sql).await?)
+        tables.without_prefix(&fetch(conn, &sql).await?)
     }
 
-    async fn login(conn: &mut PgConnection) -> sqlx::Result<String> {
+    async fn login(&self, conn: &mut Conn) -> sqlx::Result<String> {
+        let conn = conn.typed::<Self>();
         conn.fetch_one("SELECT quote_ident(current_user)").await?.try_get(0)
     }
 
-    fn other_privileges(tables: &Tables, role: Role) -> Vec<String> {
+    fn other_privileges(&self, tables: &Tables, role: Role) -> Vec<String> {
         let mut all = vec![format!("USAGE ON SCHEMA {}", tables.parts().0)];
         if role == Role::Service {
             all.push(format!("EXECUTE ON ROUTINE {}", tables.name(routines::ACQUIRE)));
@@ -123,7 +130,7 @@ async fn verify(
     tables: &Tables,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
-    Format::read::<Pg>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
+    Format::read(conn, tables).await.map_err(not_verified)?.verify(tables)?;
     let name = tables.leases();
     let find = format!("SELECT {}::bigint", oid(tables, LEASES));
     let found = conn.fetch_one(AssertSqlSafe(find)).await.and_then(|row| row.try_get(0));
@@ -168,7 +175,7 @@ async fn writable(
         "EXPLAIN INSERT INTO {table} ({columns}) SELECT {columns} FROM {table} WHERE false \
          ON CONFLICT ({key}) DO NOTHING"
     );
-    fetch::<Pg>(conn, &sql).await.map_err(|error| match code_of(&error) {
+    fetch(conn, &sql).await.map_err(|error| match code_of(&error) {
         // The class of errors about names and types.
         Some(code) if code.starts_with("42") => {
             wrong(format!("table {table} is missing or invalid: {MIGRATE}")).because(error)

@@ -3,6 +3,7 @@
 //! The row lock gives a fenced transaction its server-side ID, which proves before COMMIT that it
 //! is still the same transaction. A read has no such ID, and leaves a cursor that ends with it.
 
+use async_trait::async_trait;
 use sqlx::Connection;
 
 use super::{
@@ -14,7 +15,7 @@ use super::{
 use crate::{
     backend::{
         End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, SessionSettings,
-        Tables, Transactions, Values, WrongServer, fetch, has_raised, hidden_sqlx,
+        Tables, Transactions, TypedLink, Values, WrongServer, fetch, has_raised, hidden_sqlx,
         receipts::WRITE_RECEIPT,
         response::out_of_step,
         statements,
@@ -109,15 +110,20 @@ statements! {
 pub(super) const ENDED_EARLY: &str = "the job's own COMMIT or ROLLBACK had ended the transaction, \
     and later writes may have been committed without fencing";
 
+#[async_trait]
 impl Transactions for Pg {
-    const DETECTS_EARLY_COMMITS: bool = true;
+    fn detects_early_commits(&self) -> bool {
+        true
+    }
 
     async fn begin(
-        link: &mut Link<'_, Pg>,
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
+        let link = &mut link.typed::<Self>();
         let values = guard_values(link.tables, id, tx_id, link.session.is_pooled());
         let mut before = link.session.restore_if_likely();
         let found = loop {
@@ -145,15 +151,22 @@ impl Transactions for Pg {
     }
 
     async fn commit(
-        link: &mut Link<'_, Pg>,
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         lease: &LeaseAfter,
     ) -> End {
+        let link = &mut link.typed::<Self>();
         match hidden_sqlx::depth(link.conn) {
             0 => return ended_by_sqlx(link.session),
             1 => {}
-            _ => return Self::roll_back(link, tx_id).await.in_place_of_commit(NESTED, None),
+            _ => {
+                return self
+                    .roll_back(&mut link.erased(), tx_id)
+                    .await
+                    .in_place_of_commit(NESTED, None);
+            }
         }
         // The savepoint keeps the job's writes if the job has deallocated the statements.
         let values = values!(mark: tx_id, xid: link.session.xid, role: link.session.role);
@@ -195,8 +208,9 @@ impl Transactions for Pg {
         }
     }
 
-    async fn roll_back(link: &mut Link<'_, Pg>, tx_id: &str) -> End {
-        let Link { conn, tables, session } = link;
+    async fn roll_back(&self, link: &mut Link<'_>, tx_id: &str) -> End {
+        let link = &mut link.typed::<Self>();
+        let TypedLink { conn, tables, session } = link;
         if !conn.is_in_transaction() {
             return ended_by_sqlx(session);
         }
@@ -212,8 +226,8 @@ impl Transactions for Pg {
             return pooled::roll_back(link, tx_id, false).await;
         }
         for echo in [format!("{tx_id}/1"), format!("{tx_id}/2")] {
-            let check = CHECK_SESSION.inline::<Pg>(tables, &values!(mark: echo));
-            let Ok(rows) = fetch::<Pg>(conn, &format!("ROLLBACK; {check}")).await else { continue };
+            let check = CHECK_SESSION.inline(tables, &values!(mark: echo));
+            let Ok(rows) = fetch(*conn, &format!("ROLLBACK; {check}")).await else { continue };
             let has = |column: &str, value: &str| {
                 rows.first().is_some_and(|row| row.text(column).is_ok_and(|it| it == value))
             };
@@ -227,7 +241,8 @@ impl Transactions for Pg {
         End::unconfirmed()
     }
 
-    async fn begin_read(link: &mut Link<'_, Pg>, id: &Identity) -> sqlx::Result<Values> {
+    async fn begin_read(&self, link: &mut Link<'_>, id: &Identity) -> sqlx::Result<Values> {
+        let link = &mut link.typed::<Self>();
         let stall = link.session.settings.ends_stalled_clients.then_some(STALL_TIMEOUT_SETTING);
         let timeouts = ([IDLE_TIMEOUT_SETTING].into_iter().chain(stall))
             .map(|it| List::text(format!("SET LOCAL {it} = {}", milliseconds(READ_IDLE_TIMEOUT))));
@@ -249,8 +264,9 @@ impl Transactions for Pg {
 
     /// By ROLLBACK: a COMMIT would send notifications and create large objects, which a read-only
     /// transaction may make.
-    async fn end_read(link: &mut Link<'_, Pg>, tx_id: &str) -> End {
-        let check = CHECK_SESSION.inline::<Pg>(link.tables, &values!(mark: tx_id));
+    async fn end_read(&self, link: &mut Link<'_>, tx_id: &str) -> End {
+        let link = &mut link.typed::<Self>();
+        let check = CHECK_SESSION.inline(link.tables, &values!(mark: tx_id));
         let list = List::text(format!("FETCH fence_read; {check}; ROLLBACK"));
         match confirm(send(link, &list, "ROLLBACK").await, link, tx_id) {
             Ok(reusable) => End::rolled_back().reusable(reusable),
@@ -262,18 +278,15 @@ impl Transactions for Pg {
         }
     }
 
-    fn can_write_outside(session: &Self::Session) -> bool {
-        session.is_pooled()
-    }
-
-    fn contain(link: &mut Link<'_, Pg>) {
+    fn contain(&self, link: &mut Link<'_>) {
+        let link = &mut link.typed::<Self>();
         if link.session.is_pooled() {
             pooled::contain(link.conn);
         }
     }
 
     /// A role that the pool's hook has set may not see the sessions of the login role.
-    fn find_session(tables: &Tables, session: &Values) -> List {
+    fn find_session(&self, tables: &Tables, session: &Values) -> List {
         let find = if session.has("lock") {
             FIND_BY_LOCK
         } else if tables.topology.is_distributed() {
@@ -284,22 +297,22 @@ impl Transactions for Pg {
         List::text("SET LOCAL ROLE NONE").and(&[find], session)
     }
 
-    fn find_idle_session(session: &Values) -> List {
+    fn find_idle_session(&self, session: &Values) -> List {
         let find = if session.has("lock") { FIND_IDLE_BY_LOCK } else { FIND_IDLE };
         List::text("SET LOCAL ROLE NONE").and(&[find], session)
     }
 }
 
 /// Ends a transaction whose last message the server has rejected. That may have ended it already.
-async fn after_refusal(link: &mut Link<'_, Pg>, tx_id: &str, is_proven: bool) -> End {
+async fn after_refusal(link: &mut TypedLink<'_, Pg>, tx_id: &str, is_proven: bool) -> End {
     match link.session.is_pooled() && is_proven {
         true => pooled::roll_back(link, tx_id, true).await,
-        false => Pg::roll_back(link, tx_id).await,
+        false => Pg.roll_back(&mut link.erased(), tx_id).await,
     }
 }
 
 /// The values of `FIND_SESSION`.
-fn session_in(begun: &Response<Pg>) -> sqlx::Result<Values> {
+fn session_in(begun: &Response) -> sqlx::Result<Values> {
     Ok(values!(session: begun.int("session")?, began: begun.int("began")?))
 }
 
@@ -317,7 +330,7 @@ pub(super) fn guard_values(tables: &Tables, id: &Identity, tx_id: &str, is_share
     values!(..id.values(), mark: tx_id, setting: protect::setting(tables), is_pooled: is_shared)
 }
 
-fn set_timeouts(link: &Link<'_, Pg>, opening: &Opening) -> List {
+fn set_timeouts(link: &TypedLink<'_, Pg>, opening: &Opening) -> List {
     // A hook may have removed the session's idle timeout, and the fencing check needs one.
     let is_set = !(link.session.is_pooled() || link.session.is_unconfirmed())
         && opening.idle_limit == link.session.settings.idle_limit;
@@ -340,8 +353,8 @@ pub(super) fn timeouts(settings: &SessionSettings, opening: &Opening, sets_idle:
 /// Checks that the response belongs to the message that ends this transaction. Returns whether the
 /// connection can be reused: it may have failed after the last result.
 fn confirm(
-    (found, result): (Response<Pg>, sqlx::Result<()>),
-    link: &Link<'_, Pg>,
+    (found, result): (Response, sqlx::Result<()>),
+    link: &TypedLink<'_, Pg>,
     tx_id: &str,
 ) -> sqlx::Result<bool> {
     if !found.is_complete() || found.text("mark")?.as_deref() != Some(tx_id) {

@@ -3,22 +3,26 @@
 use super::{super::doctor::Diagnostics, Lite};
 
 impl Diagnostics for Lite {
-    const RISKY_SETTINGS: &'static [(&'static str, &'static str)] = &[
-        (
-            "(SELECT * FROM pragma_journal_mode) <> 'wal'",
-            "journal_mode is not WAL: a long read blocks lease renewal. Run \
+    fn risky_settings(&self) -> &'static [(&'static str, &'static str)] {
+        &[
+            (
+                "(SELECT * FROM pragma_journal_mode) <> 'wal'",
+                "journal_mode is not WAL: a long read blocks lease renewal. Run \
              `PRAGMA journal_mode = WAL`",
-        ),
-        (
-            "(SELECT * FROM pragma_synchronous) < 2",
-            "synchronous is below FULL: a power failure can undo takeovers and completed work. \
+            ),
+            (
+                "(SELECT * FROM pragma_synchronous) < 2",
+                "synchronous is below FULL: a power failure can undo takeovers and completed work. \
              Set it to FULL in the connect options",
-        ),
-    ];
+            ),
+        ]
+    }
 
-    const CONNECTION_LIMITS: Option<&'static str> = None;
+    fn select_connection_limits(&self) -> Option<&'static str> {
+        None
+    }
 
-    fn lease_tables(_: &str) -> String {
+    fn lease_tables(&self, _: &str) -> String {
         "SELECT '' AS place, name AS name FROM main.sqlite_schema \
          WHERE type = 'table' AND name LIKE '%fenced_job_leases'"
             .to_owned()

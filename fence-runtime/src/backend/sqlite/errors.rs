@@ -9,15 +9,15 @@ const BUSY: i32 = 5;
 const CANNOT_OPEN: i32 = 14;
 
 impl Errors for Lite {
-    fn is_contention(error: &sqlx::Error) -> bool {
+    fn is_contention(&self, error: &sqlx::Error) -> bool {
         is_busy(error)
     }
 
-    fn is_missing_table(error: &sqlx::Error) -> bool {
+    fn is_missing_table(&self, error: &sqlx::Error) -> bool {
         has_raised(error, "no such table")
     }
 
-    fn advice(error: &sqlx::Error) -> Option<&'static str> {
+    fn advice(&self, error: &sqlx::Error) -> Option<&'static str> {
         match code_of(error)? {
             BUSY => Some(
                 "another transaction held the file for longer than `busy_timeout`. If it belongs \

@@ -1,38 +1,52 @@
 //! Migrating on SQLite. There is no migration lock: processes that start together may each run a
 //! step, one after the other.
 
-use sqlx::SqliteConnection;
+use async_trait::async_trait;
 
 use super::{
-    super::{Migrations, Tables},
+    super::{Conn, Migrations, Tables},
     Lite,
 };
 
+#[async_trait]
 impl Migrations for Lite {
-    const MIGRATIONS: &'static [(i64, &'static str, &'static str)] = &[
-        (1, "leases", include_str!("../../../migrations/sqlite/0001_leases.sql")),
-        (2, "receipts", include_str!("../../../migrations/sqlite/0002_receipts.sql")),
-        (3, "done", include_str!("../../../migrations/sqlite/0003_done.sql")),
-        (4, "format", include_str!("../../../migrations/sqlite/0004_format.sql")),
-        (5, "generations", include_str!("../../../migrations/sqlite/0005_generations.sql")),
-        (6, "schedules", include_str!("../../../migrations/sqlite/0006_schedules.sql")),
-        (7, "steps", include_str!("../../../migrations/sqlite/0007_steps.sql")),
-        (8, "work", include_str!("../../../migrations/sqlite/0008_work.sql")),
-        (9, "live_names", include_str!("../../../migrations/sqlite/0009_live_names.sql")),
-        (10, "delays", include_str!("../../../migrations/sqlite/0010_delays.sql")),
-        (11, "period_readers", include_str!("../../../migrations/sqlite/0011_period_readers.sql")),
-    ];
-    const FROM_FORMAT_1: &'static str =
-        include_str!("../../../migrations/from_format_1/sqlite.sql");
+    fn migrations(&self) -> &'static [(i64, &'static str, &'static str)] {
+        &[
+            (1, "leases", include_str!("../../../migrations/sqlite/0001_leases.sql")),
+            (2, "receipts", include_str!("../../../migrations/sqlite/0002_receipts.sql")),
+            (3, "done", include_str!("../../../migrations/sqlite/0003_done.sql")),
+            (4, "format", include_str!("../../../migrations/sqlite/0004_format.sql")),
+            (5, "generations", include_str!("../../../migrations/sqlite/0005_generations.sql")),
+            (6, "schedules", include_str!("../../../migrations/sqlite/0006_schedules.sql")),
+            (7, "steps", include_str!("../../../migrations/sqlite/0007_steps.sql")),
+            (8, "work", include_str!("../../../migrations/sqlite/0008_work.sql")),
+            (9, "live_names", include_str!("../../../migrations/sqlite/0009_live_names.sql")),
+            (10, "delays", include_str!("../../../migrations/sqlite/0010_delays.sql")),
+            (
+                11,
+                "period_readers",
+                include_str!("../../../migrations/sqlite/0011_period_readers.sql"),
+            ),
+        ]
+    }
+
+    fn from_format_1(&self) -> &'static str {
+        include_str!("../../../migrations/from_format_1/sqlite.sql")
+    }
+
     /// Waiting for the file's write lock blocks no other connection.
-    const BEGIN_STEP: &'static str = "BEGIN IMMEDIATE";
+    fn begin_step(&self) -> &'static str {
+        "BEGIN IMMEDIATE"
+    }
 
     async fn has_column(
-        conn: &mut SqliteConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         table: &str,
         column: &str,
     ) -> Result<bool, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         sqlx::query_scalar("SELECT count(*) > 0 FROM pragma_table_info(?, 'main') WHERE name = ?")
             .bind(format!("{}{table}", tables.prefix()))
             .bind(column)
@@ -41,9 +55,11 @@ impl Migrations for Lite {
     }
 
     async fn format_note(
-        conn: &mut SqliteConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
     ) -> Result<Option<String>, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         sqlx::query_scalar("SELECT sql FROM main.sqlite_schema WHERE name = ?")
             .bind(format!("{}fenced_job_format", tables.prefix()))
             .fetch_optional(conn)

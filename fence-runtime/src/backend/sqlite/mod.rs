@@ -5,8 +5,10 @@
 
 use sqlx::{Sqlite, sqlite::SqliteRow};
 
-use super::{Backend, Driver, distribution::Distribution, driver::driver, markers::Markers};
-use crate::backend::statement::Dialect;
+use super::{
+    Backend, Driver, conn::store, distribution::Distribution, driver::driver, markers::Markers,
+};
+use crate::backend::statement::Syntax;
 
 mod doctor;
 mod errors;
@@ -27,24 +29,23 @@ use hooks::Hooks;
 pub(super) use writers::Writers;
 
 impl Backend for Sqlite {
-    type Protocol = Lite;
-    type Compiled = crate::compiled::Copies;
+    type Driver = Lite;
 }
 
 /// The protocol on SQLite.
-pub enum Lite {}
+#[derive(Debug)]
+pub struct Lite;
 
 impl Distribution for Lite {}
 
 impl Markers for Lite {}
 
-impl Driver for Lite {
-    driver!(Sqlite, SqliteRow, str);
+store!(Lite, sqlx::SqliteConnection, SqliteRow, str);
 
-    const NAME: &'static str = "SQLite";
-    const DIALECT: Dialect = Dialect::Sqlite;
-    const QUOTE: char = '"';
-    const ONE_WRITER: bool = true;
+impl Driver for Lite {
+    driver!(Sqlite);
+
+    const SYNTAX: Syntax = Syntax::Sqlite;
 
     type Session = session::Session;
 }

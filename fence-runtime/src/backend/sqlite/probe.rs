@@ -1,19 +1,22 @@
 //! The file behind a SQLite connection.
 
-use sqlx::SqliteConnection;
+use async_trait::async_trait;
 
 use super::{
-    super::{Client, Driver, Probe, Tables},
+    super::{Client, Conn, Probe, Tables},
     Lite, Writers,
 };
 use crate::error::{Error, ErrorKind};
 
+#[async_trait]
 impl Probe for Lite {
     async fn only_place(
-        conn: &mut SqliteConnection,
+        &self,
+        conn: &mut Conn,
         schema: Option<&str>,
         prefix: &str,
     ) -> Result<Option<Tables>, Error> {
+        let conn = conn.typed::<Self>();
         if let Some(schema) = schema {
             let message = format!(
                 "SQLite has no schema {schema:?}: use `.table_prefix(\"…\")` to keep tables apart"
@@ -31,13 +34,15 @@ impl Probe for Lite {
         }
         let writers = Writers::of(file);
         // Without `main.`, a statement would take a temporary table of the same name.
-        Ok(Some(Tables { space: "main.", writers, ..Tables::new(Self::QUOTE, None, prefix)? }))
+        Ok(Some(Tables { space: "main.", writers, ..Tables::new(&Lite, None, prefix)? }))
     }
 
     async fn is_elsewhere(
-        conn: &mut SqliteConnection,
+        &self,
+        conn: &mut Conn,
         other: &mut dyn Client,
     ) -> Result<bool, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         Ok(file_of(conn).await? != file_of(other).await?)
     }
 }

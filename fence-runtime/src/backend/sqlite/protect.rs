@@ -3,12 +3,13 @@
 //! A fenced transaction negates its lease's `renewed_at`, and restores it before COMMIT. No other
 //! transaction can see the negative value, so triggers test for it.
 
-use sqlx::{AssertSqlSafe, Executor, SqliteConnection};
+use async_trait::async_trait;
+use sqlx::{AssertSqlSafe, Executor};
 
 use super::Lite;
 use crate::{
     backend::{
-        Migrations, Tables,
+        Conn, Migrations, Tables,
         protect::{
             Event, Installed, NO_TABLE, NOT_FOUND, PREFIX, Protection, Storage, Support, Table,
             Trigger, compact, identifier, joined, lease_parts, rejection,
@@ -20,8 +21,10 @@ use crate::{
 /// Triggers let every write pass while this table has a row.
 const REPAIR: &str = "fenced_job_repair";
 
+#[async_trait]
 impl Protection for Lite {
-    async fn describe(conn: &mut SqliteConnection, rule: &Rule) -> Result<Table, sqlx::Error> {
+    async fn describe(&self, conn: &mut Conn, rule: &Rule) -> Result<Table, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         let scope = &rule.scope;
         let found: Option<(String, String, String, bool)> = sqlx::query_as(
             "SELECT schema, name, type, recursive_triggers
@@ -79,11 +82,12 @@ impl Protection for Lite {
         Ok(table)
     }
 
-    async fn support(conn: &mut SqliteConnection, tables: &Tables) -> Result<Support, sqlx::Error> {
+    async fn support(&self, conn: &mut Conn, tables: &Tables) -> Result<Support, sqlx::Error> {
+        let conn = conn.typed::<Self>();
         // Reloads the schema if another connection has changed it, which pragmas do not.
         conn.execute("SELECT count(*) FROM main.sqlite_schema").await?;
         let name = tables.name(REPAIR);
-        if !Self::has_column(conn, tables, REPAIR, "reason").await? {
+        if !self.has_column(conn, tables, REPAIR, "reason").await? {
             let create = format!("CREATE TABLE IF NOT EXISTS {name} (reason TEXT)");
             return Ok(Support::Missing { name, create });
         }
@@ -94,7 +98,7 @@ impl Protection for Lite {
         })
     }
 
-    fn triggers(tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
+    fn triggers(&self, tables: &Tables, rule: &Rule, table: &Table) -> Vec<Trigger> {
         Event::of(rule).map(|event| trigger(tables, rule, table, event)).collect()
     }
 }

@@ -11,10 +11,12 @@ statements! {
 }
 
 impl Receipts for Lite {
-    const PRUNE_RECEIPTS: Statement = PRUNE_RECEIPTS;
+    fn prune_receipts(&self) -> Statement {
+        PRUNE_RECEIPTS
+    }
 
     /// The look-up's own BEGIN IMMEDIATE waits for an open transaction.
-    fn await_end(_: &Values) -> List {
+    fn await_end(&self, _: &Values) -> List {
         List::default()
     }
 }

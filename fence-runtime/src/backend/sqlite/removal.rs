@@ -9,10 +9,11 @@ use crate::backend::{
 };
 
 impl Removal for Lite {
-    const AROUND_REMOVAL: (&'static str, Option<&'static str>) =
-        ("BEGIN IMMEDIATE", Some("COMMIT"));
+    fn around_removal(&self) -> (&'static str, Option<&'static str>) {
+        ("BEGIN IMMEDIATE", Some("COMMIT"))
+    }
 
-    fn find_triggers(tables: &Tables) -> String {
+    fn find_triggers(&self, tables: &Tables) -> String {
         format!(
             "SELECT '' AS schema_name, tbl_name AS table_name, name AS name
       FROM main.sqlite_schema s WHERE {} ORDER BY 2, 3",
@@ -22,7 +23,7 @@ impl Removal for Lite {
 
     /// SQLite would drop a table that a view or a trigger uses. It would also run the actions of
     /// the foreign keys that refer to it, and so delete the service's rows.
-    fn find_dependents(tables: &Tables) -> String {
+    fn find_dependents(&self, tables: &Tables) -> String {
         format!(
             "WITH own(name) AS (VALUES {})
     SELECT iif(s.type = 'table', 'a foreign key of table', s.type) || ' ' || s.name AS name
@@ -38,21 +39,25 @@ impl Removal for Lite {
         )
     }
 
-    fn removal(tables: &Tables, triggers: Option<&[Trigger]>) -> Vec<(&'static str, String)> {
+    fn removal(
+        &self,
+        tables: &Tables,
+        triggers: Option<&[Trigger]>,
+    ) -> Vec<(&'static str, String)> {
         let triggers = triggers.unwrap_or_default();
-        let known = joined(triggers.iter().map(|it| &it.name), ", ", Self::key);
+        let known = joined(triggers.iter().map(|it| &it.name), ", ", |it| self.key(it));
         let own = |name: &str| format!("main.{}{name}", tables.parts().1);
         let check = [
-            fail("name || ' depends on it'", &format!("({})", Self::find_dependents(tables))),
+            fail("name || ' depends on it'", &format!("({})", self.find_dependents(tables))),
             fail(
                 "'table ' || table_name || ' is protected: use `fence uninstall --print`'",
-                &format!("({}) WHERE name NOT IN ({known})", Self::find_triggers(tables)),
+                &format!("({}) WHERE name NOT IN ({known})", self.find_triggers(tables)),
             ),
             // The next statement needs the table, which someone may have dropped.
             format!("CREATE TABLE IF NOT EXISTS {} (lease_name, leased_until)", own(LEASES)),
             fail(
                 "'lease ' || lease_name || ' is held'",
-                &format!("{} WHERE leased_until > {}", own(LEASES), Self::NOW),
+                &format!("{} WHERE leased_until > {}", own(LEASES), self.now()),
             ),
         ];
         let mut steps = vec![("check", STOP_AT_ERROR.to_owned() + &check.join(";\n"))];

@@ -1,13 +1,12 @@
 //! Connect options and session settings on SQLite.
 
+use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 
-use sqlx::{
-    AssertSqlSafe, ConnectOptions, Executor, Row, SqliteConnection, sqlite::SqliteConnectOptions,
-};
+use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row, sqlite::SqliteConnectOptions};
 
 use super::{
-    super::{Purpose, SessionSettings, Sessions},
+    super::{Conn, Connecting, Purpose, SessionSettings, SessionState, Sessions},
     Hooks, Lite,
     writers::Turn,
 };
@@ -26,9 +25,9 @@ pub struct Session {
     pub(super) patience: Option<Duration>,
 }
 
-impl Sessions for Lite {
-    const MAKE_READ_ONLY: &'static str = "PRAGMA query_only = on";
+impl SessionState for Session {}
 
+impl Connecting for Lite {
     /// Connections that share a cache wait for one another without a timeout: `ctx.check` would
     /// wait for the fenced transaction in which it is called.
     fn check_options(options: &SqliteConnectOptions) -> Result<(), Error> {
@@ -54,8 +53,16 @@ impl Sessions for Lite {
     fn address(options: &SqliteConnectOptions) -> String {
         format!("file {:?}", options.get_filename())
     }
+}
 
-    async fn prepare(conn: &mut SqliteConnection, purpose: Purpose) -> Result<(), sqlx::Error> {
+#[async_trait]
+impl Sessions for Lite {
+    fn make_read_only(&self) -> &'static str {
+        "PRAGMA query_only = on"
+    }
+
+    async fn prepare(&self, conn: &mut Conn, purpose: Purpose) -> Result<(), sqlx::Error> {
+        let conn = conn.typed::<Self>();
         if let Purpose::Leases | Purpose::Renewal = purpose {
             // Results are read by column name.
             conn.execute("PRAGMA short_column_names = 1; PRAGMA full_column_names = 0").await?;
@@ -70,24 +77,29 @@ impl Sessions for Lite {
         conn.execute(AssertSqlSafe(format!("PRAGMA busy_timeout = {busy}"))).await.map(drop)
     }
 
-    fn own_session(purpose: Purpose, _: bool) -> Session {
+    fn own_session(&self, purpose: Purpose, _: bool) -> Box<dyn SessionState> {
         let patience = matches!(purpose, Purpose::Renewal).then_some(CONTENTION_TIMEOUT);
-        Session { patience, ..Session::default() }
+        Box::new(Session { patience, ..Session::default() })
     }
 
     async fn start_session(
-        conn: &mut SqliteConnection,
+        &self,
+        conn: &mut Conn,
         _: &SessionSettings,
-    ) -> Result<Session, sqlx::Error> {
-        Ok(Session { hooks: Hooks::install(conn).await?, ..Session::default() })
+    ) -> Result<Box<dyn SessionState>, sqlx::Error> {
+        let conn = conn.typed::<Self>();
+        Ok(Box::new(Session { hooks: Hooks::install(conn).await?, ..Session::default() }))
     }
 
     async fn resume_session(
-        conn: &mut SqliteConnection,
-        session: &mut Session,
+        &self,
+        conn: &mut Conn,
+        session: &mut dyn SessionState,
         settings: &SessionSettings,
     ) -> Result<(), sqlx::Error> {
-        Self::prepare(conn, Purpose::Jobs(*settings)).await?;
+        let conn = conn.typed::<Self>();
+        let session = session.typed::<Self>();
+        self.prepare(conn, Purpose::Jobs(*settings)).await?;
         session.hooks = Hooks::install(conn).await?;
         Ok(())
     }

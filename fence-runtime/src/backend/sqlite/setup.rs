@@ -1,10 +1,11 @@
 //! Is everything in place on SQLite? Each error names what is wrong, and how to fix it.
 
+use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, Executor, Row, SqliteConnection};
 
 use super::{
     super::{
-        Problems, Setup, Tables, fetch,
+        Conn, Problems, Setup, Tables, fetch,
         format::Format,
         schema_errors::{Column, MIGRATE, column, missing_column, wrong, wrong_column},
         setup::records,
@@ -14,31 +15,36 @@ use super::{
 };
 use crate::error::Error;
 
+#[async_trait]
 impl Setup for Lite {
     async fn verify(
-        conn: &mut SqliteConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
     ) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         connection(conn, problems).await?;
-        Format::read::<Self>(conn, tables).await.map_err(not_verified)?.verify(tables)?;
+        Format::read(conn, tables).await.map_err(not_verified)?.verify(tables)?;
         table(conn, &format!("{}fenced_job_leases", tables.prefix()), problems).await
     }
 
     async fn verify_use(
-        conn: &mut SqliteConnection,
+        &self,
+        conn: &mut Conn,
         tables: &Tables,
         problems: &mut Problems<'_>,
     ) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         for (table, columns, key) in records(tables) {
             problems.check(fits(conn, &table, columns, key).await)?;
         }
         Ok(())
     }
 
-    async fn relations(conn: &mut SqliteConnection, tables: &Tables) -> sqlx::Result<Vec<String>> {
+    async fn relations(&self, conn: &mut Conn, tables: &Tables) -> sqlx::Result<Vec<String>> {
         let sql = "SELECT name AS name FROM main.sqlite_schema WHERE type IN ('table', 'view')";
-        tables.without_prefix(&fetch::<Self>(conn, sql).await?)
+        tables.without_prefix(&fetch(conn, sql).await?)
     }
 }
 
@@ -219,22 +225,19 @@ mod tests {
     use sqlx::{ConnectOptions, Connection, Executor, sqlite::SqliteConnectOptions};
 
     use super::*;
-    use crate::{
-        backend::{Driver, Migrations},
-        error::ErrorKind,
-    };
+    use crate::{backend::Migrations, error::ErrorKind};
 
     #[tokio::test]
     async fn a_file_that_is_locked_is_no_wrong_schema() {
         let file = std::env::temp_dir().join(format!("fence-receipts-{}", std::process::id()));
         let options = SqliteConnectOptions::new().filename(&file).create_if_missing(true);
         let options = options.busy_timeout(Duration::ZERO);
-        let tables = Tables::new(Lite::QUOTE, None, "").unwrap();
+        let tables = Tables::new(&Lite, None, "").unwrap();
         let mut conn = options.connect().await.unwrap();
         let [_, (table, columns, key)] = records(&tables);
         let missing = fits(&mut conn, &table, columns, key).await.unwrap_err();
         let mut other = options.connect().await.unwrap();
-        let receipts = Lite::MIGRATIONS[1].2;
+        let receipts = Lite.migrations()[1].2;
         other.execute(receipts).await.unwrap();
         fits(&mut conn, &table, columns, key).await.unwrap();
         // One that has not read yet which tables there are.

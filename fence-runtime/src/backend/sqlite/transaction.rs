@@ -1,5 +1,6 @@
 //! Fenced transactions and reads on SQLite.
 
+use async_trait::async_trait;
 use std::time::Duration;
 
 use sqlx::{Connection, Executor, SqlSafeStr, SqliteConnection};
@@ -14,7 +15,8 @@ use super::{
 use crate::{
     backend::{
         End, Identity, LeaseAfter, Link, List, NO_TRANSACTION, Opening, Response, Transactions,
-        Values, hidden_sqlx, receipts::WRITE_RECEIPT, statements, transaction::NESTED, values,
+        TypedLink, Values, hidden_sqlx, receipts::WRITE_RECEIPT, statements, transaction::NESTED,
+        values,
     },
     limits::BUSY_COMMIT_TIMEOUT,
 };
@@ -47,16 +49,21 @@ const LEFT: &str = "the job changed the lease row, or removed fence's hooks and 
 /// Why a commit is refused, and SQLite's error: the transaction is to be rolled back.
 type Refusal = (&'static str, Option<sqlx::Error>);
 
+#[async_trait]
 impl Transactions for Lite {
     /// The hooks let no COMMIT but fence's own pass.
-    const DETECTS_EARLY_COMMITS: bool = true;
+    fn detects_early_commits(&self) -> bool {
+        true
+    }
 
     async fn begin(
-        link: &mut Link<'_, Lite>,
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>> {
+        let link = &mut link.typed::<Self>();
         let values = values!(..id.values(), ttl: opening.ttl, mark: tx_id);
         let list = List::of(&[GUARD], &values).and_if(opening.receipt, &[WRITE_RECEIPT], &values);
         link.session.turn = writers::await_turn(link).await?;
@@ -69,19 +76,24 @@ impl Transactions for Lite {
     }
 
     async fn commit(
-        link: &mut Link<'_, Lite>,
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         tx_id: &str,
         lease: &LeaseAfter,
     ) -> End {
+        let link = &mut link.typed::<Self>();
         let _turn = link.session.turn.take();
         match commit(link, id, tx_id, lease).await {
             Ok(end) => end,
-            Err((why, error)) => Self::roll_back(link, tx_id).await.in_place_of_commit(why, error),
+            Err((why, error)) => {
+                self.roll_back(&mut link.erased(), tx_id).await.in_place_of_commit(why, error)
+            }
         }
     }
 
-    async fn roll_back(link: &mut Link<'_, Lite>, _tx_id: &str) -> End {
+    async fn roll_back(&self, link: &mut Link<'_>, _tx_id: &str) -> End {
+        let link = &mut link.typed::<Self>();
         let _turn = link.session.turn.take();
         // Closing the connection rolls back.
         if has_crashed(link).await {
@@ -90,7 +102,8 @@ impl Transactions for Lite {
         roll_back(link).await
     }
 
-    async fn begin_read(link: &mut Link<'_, Lite>, _id: &Identity) -> sqlx::Result<Values> {
+    async fn begin_read(&self, link: &mut Link<'_>, _id: &Identity) -> sqlx::Result<Values> {
+        let link = &mut link.typed::<Self>();
         begin(link, "BEGIN").await?;
         // The savepoint dies with this transaction: without a write to commit, no hook would notice
         // its end.
@@ -98,7 +111,8 @@ impl Transactions for Lite {
         Ok(Values::default())
     }
 
-    async fn end_read(link: &mut Link<'_, Lite>, _tx_id: &str) -> End {
+    async fn end_read(&self, link: &mut Link<'_>, _tx_id: &str) -> End {
+        let link = &mut link.typed::<Self>();
         let intact = match send_after_job(link, List::text("ROLLBACK TO fence_read")).await {
             Err(error @ sqlx::Error::WorkerCrashed) => return End::unknown(CRASHED, error),
             proof => proof.is_ok() && hidden_sqlx::depth(link.conn) == 1,
@@ -111,7 +125,7 @@ impl Transactions for Lite {
     }
 }
 
-async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>) -> End {
+async fn roll_back(TypedLink { conn, session, .. }: &mut TypedLink<'_, Lite>) -> End {
     // Every end that the hooks have noticed has changed their state.
     let is_noticed = !session.hooks.is_closed();
     let depth = hidden_sqlx::depth(*conn);
@@ -148,7 +162,7 @@ async fn roll_back(Link { conn, session, .. }: &mut Link<'_, Lite>) -> End {
 /// Sends the first request after the job's statements, which must be safe to repeat. If one of them
 /// has made sqlx's thread panic, a request that was sent during the panic never gets a response.
 /// A later one fails at once.
-async fn send_after_job(link: &mut Link<'_, Lite>, list: List) -> sqlx::Result<Response<Lite>> {
+async fn send_after_job(link: &mut TypedLink<'_, Lite>, list: List) -> sqlx::Result<Response> {
     let mut timeout = FIRST_RESEND_DELAY;
     loop {
         match tokio::time::timeout(timeout, send(link, list.clone())).await {
@@ -159,17 +173,17 @@ async fn send_after_job(link: &mut Link<'_, Lite>, list: List) -> sqlx::Result<R
 }
 
 /// Also waits for the requests that are queued for the connection's thread.
-async fn has_crashed(link: &mut Link<'_, Lite>) -> bool {
+async fn has_crashed(link: &mut TypedLink<'_, Lite>) -> bool {
     matches!(send_after_job(link, List::text("SELECT 1")).await, Err(sqlx::Error::WorkerCrashed))
 }
 
-async fn begin(link: &mut Link<'_, Lite>, statement: &'static str) -> sqlx::Result<()> {
+async fn begin(link: &mut TypedLink<'_, Lite>, statement: &'static str) -> sqlx::Result<()> {
     link.session.hooks.close();
     hidden_sqlx::begin(link.conn, Some(statement.into_sql_str())).await
 }
 
 async fn commit(
-    link: &mut Link<'_, Lite>,
+    link: &mut TypedLink<'_, Lite>,
     id: &Identity,
     tx_id: &str,
     lease: &LeaseAfter,

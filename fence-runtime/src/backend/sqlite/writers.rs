@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{Lite, errors::is_busy};
 use crate::{
-    backend::{Link, fetch},
+    backend::{TypedLink, fetch},
     limits::BUSY_TIMEOUT,
 };
 
@@ -109,7 +109,7 @@ impl Writers {
 /// Waits for the earlier writers. Fails with SQLite's own error if a single one keeps the file
 /// locked for `busy_timeout`, or all together for [`BUSY_TIMEOUT`]. Passes a writer that does not
 /// use its turn, because its runtime may be blocked.
-pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> {
+pub(super) async fn await_turn(link: &mut TypedLink<'_, Lite>) -> sqlx::Result<Turn> {
     let (writers, started) = (&link.tables.writers, Instant::now());
     let (mut served, mut since) = (writers.served.load(Relaxed), started);
     let patience = link.session.patience;
@@ -121,7 +121,7 @@ pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> 
     if turn.is_some() {
         return Ok(turn);
     }
-    let busy = fetch::<Lite>(link.conn, "PRAGMA busy_timeout").await?;
+    let busy = fetch(link.conn, "PRAGMA busy_timeout").await?;
     let busy = busy.first().ok_or(sqlx::Error::RowNotFound)?.count("timeout")?;
     let mut free_checks = 0;
     loop {
@@ -135,8 +135,8 @@ pub(super) async fn await_turn(link: &mut Link<'_, Lite>) -> sqlx::Result<Turn> 
             || (since.elapsed() >= Duration::from_millis(busy) && !keeps_place);
         if is_over || turn.is_some() || !has_moved {
             let try_lock = "PRAGMA busy_timeout = 0; BEGIN IMMEDIATE; ROLLBACK";
-            let locked = fetch::<Lite>(link.conn, try_lock).await;
-            fetch::<Lite>(link.conn, &format!("PRAGMA busy_timeout = {busy}")).await?;
+            let locked = fetch(link.conn, try_lock).await;
+            fetch(link.conn, &format!("PRAGMA busy_timeout = {busy}")).await?;
             free_checks = match locked {
                 Err(error) if !is_over && is_busy(&error) => 0,
                 Ok(_) if !is_over && turn.is_none() && free_checks < FREE_CHECKS => free_checks + 1,

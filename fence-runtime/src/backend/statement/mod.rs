@@ -17,7 +17,7 @@ const READS: [&str; 3] = ["SELECT", "VALUES", "TABLE"];
 
 /// What differs in how databases read a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
+pub enum Syntax {
     /// Comments nest; `$tag$ … $tag$` and `E'…\'…'` are strings.
     Postgres,
     /// `[…]` is a name.
@@ -28,8 +28,8 @@ pub enum Dialect {
 }
 
 /// Why a statement cannot be a terminal write; `None`: it can.
-pub(crate) fn why_not_a_write(sql: &str, dialect: Dialect) -> Option<String> {
-    let mut outer = tokens(sql, dialect).filter(|token| token.depth == 0);
+pub(crate) fn why_not_a_write(sql: &str, syntax: Syntax) -> Option<String> {
+    let mut outer = tokens(sql, syntax).filter(|token| token.depth == 0);
     let Some(first) = outer.find(Token::is_word) else {
         return Some("the statement is empty, or entirely in parentheses".into());
     };
@@ -47,7 +47,7 @@ pub(crate) fn why_not_a_write(sql: &str, dialect: Dialect) -> Option<String> {
 
 /// Whether a MySQL statement has the modifier IGNORE. `IGNORE INDEX` is only a hint.
 pub(crate) fn ignores_errors(sql: &str) -> bool {
-    let mut pairs = tokens(sql, Dialect::MySql).zip(tokens(sql, Dialect::MySql).skip(1));
+    let mut pairs = tokens(sql, Syntax::MySql).zip(tokens(sql, Syntax::MySql).skip(1));
     pairs.any(|(token, next)| token.is("IGNORE") && !next.is("INDEX") && !next.is("KEY"))
 }
 
@@ -66,7 +66,7 @@ fn verb_after_with<'s>(outer: impl Iterator<Item = Token<'s>>) -> Option<Token<'
 
 #[cfg(test)]
 mod tests {
-    use super::{Dialect, why_not_a_write};
+    use super::{Syntax, why_not_a_write};
 
     #[test]
     fn writes_are_writes() {
@@ -85,7 +85,7 @@ mod tests {
             "UPDATE t SET a = 'it''s; fine'",
             "UPDATE \"a;b\" SET x = 1",
         ] {
-            assert_eq!(why_not_a_write(sql, Dialect::Postgres), None, "{sql}");
+            assert_eq!(why_not_a_write(sql, Syntax::Postgres), None, "{sql}");
         }
     }
 
@@ -111,29 +111,29 @@ mod tests {
             ("COMMIT", "COMMIT"),
         ] {
             let why =
-                why_not_a_write(sql, Dialect::Postgres).unwrap_or_else(|| panic!("{sql} passed"));
+                why_not_a_write(sql, Syntax::Postgres).unwrap_or_else(|| panic!("{sql} passed"));
             assert!(why.contains(part), "{sql}: {why}");
         }
     }
 
     #[test]
     fn a_second_statement_is_found_in_each_dialect() {
-        for (sql, dialect) in [
-            ("UPDATE t SET v = 1 # 2 WHERE id = 9; UPDATE t SET v = 1", Dialect::Postgres),
-            ("UPDATE t SET v = E'\\''; UPDATE t SET v = 1 --'", Dialect::Postgres),
-            ("UPDATE t SET v = 1 WHERE n LIKE'\\'; UPDATE t SET v = 1 --'", Dialect::Postgres),
-            ("UPDATE t SET v = 1 /* /* */; UPDATE t SET v = 1", Dialect::Sqlite),
-            ("UPDATE t AS [a'b] SET v = 1; UPDATE t SET v = 1 --'", Dialect::Sqlite),
-            ("UPDATE t SET v = $a$; UPDATE t SET v = 1", Dialect::Sqlite),
-            ("UPDATE t SET v = '\\''; UPDATE t SET v = 1 -- '", Dialect::MySql),
-            ("UPDATE t SET v = \"\\\"\"; UPDATE t SET v = 1 -- \"", Dialect::MySql),
-            ("UPDATE t SET v = 1 # '\n; UPDATE t SET v = 1 -- '", Dialect::MySql),
-            ("UPDATE t SET v = 2--1; UPDATE t SET v = 1", Dialect::MySql),
-            ("UPDATE t SET v = 1 /*!; UPDATE t SET v = 1 */", Dialect::MySql),
-            ("UPDATE t SET v = 1 /*M!100600 ; UPDATE t SET v = 1 */", Dialect::MySql),
-            ("UPDATE t AS `a'b` SET v = 1; UPDATE t SET v = 1 -- '", Dialect::MySql),
+        for (sql, syntax) in [
+            ("UPDATE t SET v = 1 # 2 WHERE id = 9; UPDATE t SET v = 1", Syntax::Postgres),
+            ("UPDATE t SET v = E'\\''; UPDATE t SET v = 1 --'", Syntax::Postgres),
+            ("UPDATE t SET v = 1 WHERE n LIKE'\\'; UPDATE t SET v = 1 --'", Syntax::Postgres),
+            ("UPDATE t SET v = 1 /* /* */; UPDATE t SET v = 1", Syntax::Sqlite),
+            ("UPDATE t AS [a'b] SET v = 1; UPDATE t SET v = 1 --'", Syntax::Sqlite),
+            ("UPDATE t SET v = $a$; UPDATE t SET v = 1", Syntax::Sqlite),
+            ("UPDATE t SET v = '\\''; UPDATE t SET v = 1 -- '", Syntax::MySql),
+            ("UPDATE t SET v = \"\\\"\"; UPDATE t SET v = 1 -- \"", Syntax::MySql),
+            ("UPDATE t SET v = 1 # '\n; UPDATE t SET v = 1 -- '", Syntax::MySql),
+            ("UPDATE t SET v = 2--1; UPDATE t SET v = 1", Syntax::MySql),
+            ("UPDATE t SET v = 1 /*!; UPDATE t SET v = 1 */", Syntax::MySql),
+            ("UPDATE t SET v = 1 /*M!100600 ; UPDATE t SET v = 1 */", Syntax::MySql),
+            ("UPDATE t AS `a'b` SET v = 1; UPDATE t SET v = 1 -- '", Syntax::MySql),
         ] {
-            let why = why_not_a_write(sql, dialect).unwrap_or_else(|| panic!("{sql} passed"));
+            let why = why_not_a_write(sql, syntax).unwrap_or_else(|| panic!("{sql} passed"));
             assert!(why.contains("one statement"), "{sql}: {why}");
         }
     }

@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
 
-use super::{Dialect, READS, WRITES, upsert::Upsert, why_not_a_write};
+use super::{READS, Syntax, WRITES, upsert::Upsert, why_not_a_write};
 
 /// Pieces that open, close or escape something in at least one dialect.
 #[rustfmt::skip]
@@ -20,8 +20,8 @@ fn config() -> ProptestConfig {
     config
 }
 
-fn dialect() -> impl Strategy<Value = Dialect> {
-    select(&[Dialect::Postgres, Dialect::MySql, Dialect::Sqlite][..])
+fn syntax() -> impl Strategy<Value = Syntax> {
+    select(&[Syntax::Postgres, Syntax::MySql, Syntax::Sqlite][..])
 }
 
 fn noise() -> impl Strategy<Value = String> {
@@ -29,12 +29,12 @@ fn noise() -> impl Strategy<Value = String> {
 }
 
 /// Expressions of this dialect that contain the text in a string, a name or a comment.
-fn hiding(text: &str, dialect: Dialect) -> Vec<String> {
+fn hiding(text: &str, syntax: Syntax) -> Vec<String> {
     let quoted = |text: &str, q: &str| format!("{q}{}{q}", text.replace(q, &q.repeat(2)));
     let (escaped, line) = (text.replace('\\', r"\\"), text.replace(['\n', '\r'], " "));
     let block = text.replace('*', "");
-    let mut all = match dialect {
-        Dialect::Postgres => vec![
+    let mut all = match syntax {
+        Syntax::Postgres => vec![
             quoted(text, "'"),
             quoted(text, "\""),
             format!("E'a''{}'", escaped.replace('\'', r"\'")),
@@ -42,13 +42,13 @@ fn hiding(text: &str, dialect: Dialect) -> Vec<String> {
             format!("1 /* /* */ {block} */"),
             format!("1 --{line}\r"),
         ],
-        Dialect::MySql => vec![
+        Syntax::MySql => vec![
             quoted(&escaped, "'"),
             format!("\"{}\"", escaped.replace('"', "\\\"")),
             quoted(text, "`"),
             format!("1--1 #{line}\n"),
         ],
-        Dialect::Sqlite => {
+        Syntax::Sqlite => {
             vec![quoted(text, "'"), quoted(text, "`"), format!("[{}]", text.replace(']', ""))]
         }
     };
@@ -60,20 +60,20 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn nothing_panics(a in noise(), b in noise(), any in ".{0,8}", dialect in dialect()) {
+    fn nothing_panics(a in noise(), b in noise(), any in ".{0,8}", syntax in syntax()) {
         for sql in [format!("{a}{any}{b}"), format!("INSERT {a} ON DUPLICATE KEY UPDATE {b}")] {
-            Upsert::of(&sql, dialect);
-            let why = why_not_a_write(&sql, dialect).unwrap_or_default();
+            Upsert::of(&sql, syntax);
+            let why = why_not_a_write(&sql, syntax).unwrap_or_default();
             prop_assert!(!why.contains(char::is_control));
         }
     }
 
     #[test]
-    fn quoted_text_neither_hides_nor_adds_a_statement(text in noise(), dialect in dialect()) {
-        for value in hiding(&text, dialect) {
+    fn quoted_text_neither_hides_nor_adds_a_statement(text in noise(), syntax in syntax()) {
+        for value in hiding(&text, syntax) {
             let one = format!("UPDATE t SET a = {value};");
-            prop_assert_eq!(why_not_a_write(&one, dialect), None, "{}", one);
-            prop_assert!(why_not_a_write(&one.repeat(2), dialect).is_some(), "{}", one);
+            prop_assert_eq!(why_not_a_write(&one, syntax), None, "{}", one);
+            prop_assert!(why_not_a_write(&one.repeat(2), syntax).is_some(), "{}", one);
         }
     }
 
@@ -82,14 +82,14 @@ proptest! {
         verb in select([&WRITES[..], &READS[..]].concat()),
         name in select(&["update", "values", "cycle", "\"delete\"", "a€merge"][..]),
         text in noise(),
-        dialect in dialect(),
+        syntax in syntax(),
     ) {
-        for value in hiding(&text, dialect) {
+        for value in hiding(&text, syntax) {
             let query = format!("{name} AS (SELECT {value})");
             let cycle = format!("RECURSIVE {query} CYCLE {name} SET {name} USING {name}");
             for with in [format!("{query}, {query}"), cycle] {
                 let sql = format!("WITH {with} {verb} x");
-                let is_write = why_not_a_write(&sql, dialect).is_none();
+                let is_write = why_not_a_write(&sql, syntax).is_none();
                 prop_assert_eq!(is_write, WRITES.contains(&verb), "{}", sql);
             }
         }

@@ -1,6 +1,6 @@
 //! Splits SQL into words, quoted text and punctuation, as far as each dialect needs it.
 
-use super::Dialect::{self, MySql, Postgres, Sqlite};
+use super::Syntax::{self, MySql, Postgres, Sqlite};
 
 #[derive(Clone, Copy)]
 pub(super) struct Token<'s> {
@@ -23,14 +23,14 @@ impl Token<'_> {
 }
 
 /// Skips white space and comments.
-pub(super) fn tokens(sql: &str, dialect: Dialect) -> impl Iterator<Item = Token<'_>> {
+pub(super) fn tokens(sql: &str, syntax: Syntax) -> impl Iterator<Item = Token<'_>> {
     let (mut at, mut depth) = (0, 0_usize);
     std::iter::from_fn(move || {
-        while let Some(length) = ignored(&sql[at..], dialect) {
+        while let Some(length) = ignored(&sql[at..], syntax) {
             at += length;
         }
         let start = at;
-        at += token(&sql[at..], dialect)?;
+        at += token(&sql[at..], syntax)?;
         let text = &sql[start..at];
         depth = depth.saturating_sub(usize::from(text == ")"));
         let token = Token { text, start, depth };
@@ -49,16 +49,15 @@ fn continues_word(c: char) -> bool {
 }
 
 /// Length of the white space or comment that the text starts with.
-fn ignored(text: &str, dialect: Dialect) -> Option<usize> {
-    let line =
-        || text.find(|c| c == '\n' || c == '\r' && dialect == Postgres).unwrap_or(text.len());
-    match (text.as_bytes(), dialect) {
+fn ignored(text: &str, syntax: Syntax) -> Option<usize> {
+    let line = || text.find(|c| c == '\n' || c == '\r' && syntax == Postgres).unwrap_or(text.len());
+    match (text.as_bytes(), syntax) {
         // `2--1` is a subtraction.
         ([b'-', b'-', b'!'..=b'~' | 0x80.., ..], MySql) => None,
         ([b'-', b'-', ..], _) | ([b'#', ..], MySql) => Some(line()),
         // The content of these comments runs.
         ([b'/', b'*', b'!', ..] | [b'/', b'*', b'M', b'!', ..], MySql) => Some(3),
-        ([b'/', b'*', ..], _) => Some(comment(text, dialect == Postgres)),
+        ([b'/', b'*', ..], _) => Some(comment(text, syntax == Postgres)),
         _ => text
             .chars()
             .next()
@@ -68,11 +67,11 @@ fn ignored(text: &str, dialect: Dialect) -> Option<usize> {
 }
 
 /// Length of the token that the text starts with.
-fn token(text: &str, dialect: Dialect) -> Option<usize> {
+fn token(text: &str, syntax: Syntax) -> Option<usize> {
     let first = text.chars().next()?;
-    Some(match (first, dialect) {
+    Some(match (first, syntax) {
         ('e' | 'E', Postgres) if text[1..].starts_with('\'') => 1 + quoted(&text[1..], true),
-        ('\'' | '"', _) => quoted(text, dialect == MySql),
+        ('\'' | '"', _) => quoted(text, syntax == MySql),
         ('`', MySql | Sqlite) => quoted(text, false),
         ('[', Sqlite) => text.find(']').map_or(text.len(), |end| end + 1),
         ('$', Postgres) => dollar_quoted(text).unwrap_or(1),

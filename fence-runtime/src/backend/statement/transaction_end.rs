@@ -3,7 +3,7 @@
 //! These servers commit before they run TRUNCATE or DDL, even if that statement then fails. The
 //! check reads only leading keywords, and accepts whatever it is not sure about.
 
-use super::{Dialect, tokens::tokens};
+use super::{Syntax, tokens::tokens};
 
 /// As in `SET SESSION autocommit = 1`.
 const LONGEST_PHRASE: usize = 5;
@@ -13,7 +13,7 @@ pub(crate) fn ending_keyword(sql: &str) -> Option<String> {
     // The server's settings and version decide where a statement with one of these ends.
     let is_ambiguous = || ["\\'", "\\\"", "/*!", "/*M!"].iter().any(|it| sql.contains(it));
     let may_have_more = may_have_second_statement(sql) && !is_ambiguous();
-    let mut rest = tokens(sql, Dialect::MySql).peekable();
+    let mut rest = tokens(sql, Syntax::MySql).peekable();
     loop {
         let statement = std::iter::from_fn(|| rest.next_if(|token| !token.is(";")));
         let words = statement.take(LONGEST_PHRASE).map(|token| token.text.to_ascii_uppercase());
@@ -32,7 +32,7 @@ pub(crate) fn ending_keyword(sql: &str) -> Option<String> {
 /// Finding the end of a long statement takes milliseconds, which a final `;` should not cost.
 fn may_have_second_statement(sql: &str) -> bool {
     let Some((_, rest)) = sql.split_once(';') else { return false };
-    rest.contains(';') || tokens(rest, Dialect::MySql).next().is_some()
+    rest.contains(';') || tokens(rest, Syntax::MySql).next().is_some()
 }
 
 fn ends_transaction(phrase: &[&str]) -> bool {

@@ -5,18 +5,18 @@ use tracing::{debug, warn};
 
 use super::leases::lease_in;
 use crate::{
-    backend::{LeaseRow, Leases, Link, List, values},
+    backend::{LeaseRow, Link, List, values},
     limits::LONGEST_NOTE,
     model::lease::LeaseName,
     text::excerpt,
 };
 
 /// Returns the IDs of the blocking sessions, each with the name of its lease.
-pub(crate) async fn find<P: Leases>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn find(
+    link: &mut Link<'_>,
     leases: &[LeaseRow],
 ) -> sqlx::Result<Vec<(String, i64)>> {
-    let Some(find) = P::FIND_BLOCKERS else { return Ok(Vec::new()) };
+    let Some(find) = link.dialect().find_blockers() else { return Ok(Vec::new()) };
     let owners = Vec::from_iter(leases.iter().map(|lease| lease.owner.as_str()));
     let response = link.read(List::of(&[find], &values!(owners: owners.join(":")))).await?;
     let mut found = Vec::new();
@@ -31,11 +31,9 @@ pub(crate) async fn find<P: Leases>(
 
 /// Ends the blocking sessions that wait for their client in the middle of a statement, as in
 /// `COPY FROM STDIN`. The server's idle timeout does not apply to them.
-pub(crate) async fn end_stalled<P: Leases>(
-    link: &mut Link<'_, P>,
-    lease: &str,
-) -> sqlx::Result<()> {
-    let statements = P::end_stalled(link.tables);
+pub(crate) async fn end_stalled(link: &mut Link<'_>, lease: &str) -> sqlx::Result<()> {
+    let dialect = link.dialect();
+    let statements = dialect.end_stalled(link.tables);
     if statements.is_empty() {
         return Ok(());
     }
@@ -48,7 +46,7 @@ pub(crate) async fn end_stalled<P: Leases>(
             Ok(())
         }
         // Usually a missing privilege. The status names the session, for an operator to end it.
-        Err(error @ sqlx::Error::Database(_)) if !P::is_disconnect(&error) => {
+        Err(error @ sqlx::Error::Database(_)) if !dialect.is_disconnect(&error) => {
             debug!(lease, %error, "could not end a stalled session that blocks the takeover");
             Ok(())
         }
@@ -57,12 +55,13 @@ pub(crate) async fn end_stalled<P: Leases>(
 }
 
 /// Describes the gap lock that has made a write of this lease's row fail. Returns any other error.
-pub(crate) async fn explain_gap_lock<P: Leases>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn explain_gap_lock(
+    link: &mut Link<'_>,
     lease: &LeaseName,
     error: sqlx::Error,
 ) -> sqlx::Result<String> {
-    let Some(find) = P::FIND_GAP_OWNER.filter(|_| P::may_be_gap_lock(&error)) else {
+    let dialect = link.dialect();
+    let Some(find) = dialect.find_gap_owner().filter(|_| dialect.may_be_gap_lock(&error)) else {
         return Err(error);
     };
     let next = lease_in(&link.read(List::of(&[find], &values!(lease: lease))).await?)?;

@@ -8,10 +8,7 @@ use super::{
     steps, transitions,
 };
 use crate::{
-    backend::{
-        Identity, Leases, Link, List, Note, Row, Sql, Transactions, Values, is_executing,
-        statements, values,
-    },
+    backend::{Identity, Link, List, Note, Row, Values, is_executing, statements, values},
     model::run_end::outcome::SUCCEEDED,
     plan::snapshot::Completion,
 };
@@ -71,7 +68,7 @@ pub(crate) fn release_logged(id: &Identity) -> List {
 
 /// The same as a transaction of its own, for a job that returned without `ctx.complete`. Returns
 /// whether this run has completed the work. It is safe to repeat.
-pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<bool> {
+pub(crate) async fn record(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<bool> {
     let list = List::of(&[RECORD_IF_HELD], &success(id)).then(steps::prune(id)).then(release(id));
     let Err(error) = link.write(list.durable(true)).await else { return Ok(true) };
     let kind = error.as_database_error().map(|error| error.kind());
@@ -88,8 +85,8 @@ pub(crate) async fn record<P: Leases>(link: &mut Link<'_, P>, id: &Identity) -> 
 
 /// Whether a row proves that this run's completion has committed. `None`: not so far, but the
 /// server `session` of that transaction still exists.
-pub(crate) async fn is_proven<P: Transactions>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn is_proven(
+    link: &mut Link<'_>,
     id: &Identity,
     session: &Values,
 ) -> sqlx::Result<Option<bool>> {
@@ -106,7 +103,7 @@ pub(crate) async fn is_proven<P: Transactions>(
     Ok((is_found || has_ended).then_some(is_found))
 }
 
-pub(super) fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Completion> {
+pub(super) fn decode(row: &Row) -> sqlx::Result<Completion> {
     let (token, done_at) = (row.int("done_token")?, row.int("done_us")?);
     Ok(Completion { key: row.text("done_key")?, token, done_at })
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    backend::{Link, List, Row, Sql, statements, values},
+    backend::{Link, List, Row, statements, values},
     model::lease::LeaseName,
 };
 
@@ -30,8 +30,8 @@ pub(crate) struct Stored {
 }
 
 /// One result for each lease and work key, in order. It fails on a standby, which may lag.
-pub(crate) async fn read<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn read(
+    link: &mut Link<'_>,
     units: &[(LeaseName, Option<Arc<str>>)],
 ) -> sqlx::Result<Vec<Stored>> {
     let values = units.iter().map(|(lease, key)| values!(lease: lease, key: key));
@@ -39,7 +39,7 @@ pub(crate) async fn read<P: Sql>(
     link.read_primary(list).await?.rows_with("now_us").map(decode).collect()
 }
 
-fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Stored> {
+fn decode(row: &Row) -> sqlx::Result<Stored> {
     Ok(Stored {
         now: row.int("now_us")?,
         token: row.opt_int("fence_token")?.unwrap_or(0),
@@ -48,7 +48,7 @@ fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Stored> {
 }
 
 /// The time before which the completion record is not pruned. `None` if there is no record.
-pub(super) fn kept_until<P: Sql>(row: &Row<P>) -> sqlx::Result<Option<i64>> {
+pub(super) fn kept_until(row: &Row) -> sqlx::Result<Option<i64>> {
     let expiry = row.opt_int("kept_until_us")?.unwrap_or(i64::MAX);
     Ok(row.opt_int("done_token")?.map(|_| expiry))
 }

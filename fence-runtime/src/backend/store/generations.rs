@@ -4,7 +4,7 @@
 //! an older run either sees the newer generation, or holds a lease that the recording expires.
 
 use crate::{
-    backend::{Link, List, Response, Sql, statements, values},
+    backend::{Link, List, Response, statements, values},
     model::lease::LeaseName,
 };
 
@@ -55,14 +55,14 @@ pub(crate) struct Recorded {
 
 /// Records `generation` if the recorded one is lower, or with `replaces`, is exactly that. If
 /// `generation` is then pending, the same commit expires the lease.
-pub(crate) async fn record<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn record(
+    link: &mut Link<'_>,
     name: &LeaseName,
     generation: i64,
     replaces: Option<i64>,
 ) -> sqlx::Result<Recorded> {
     // A run with nothing to record must not wait for the holder's transaction.
-    if P::ONE_WRITER
+    if link.dialect().has_one_writer()
         && replaces.is_none()
         && let Some(found) = read(link, name).await?
         && (found.generation > generation || (found.generation == generation && !found.pending))
@@ -75,23 +75,20 @@ pub(crate) async fn record<P: Sql>(
 }
 
 /// Reads without locking.
-pub(crate) async fn read<P: Sql>(
-    link: &mut Link<'_, P>,
-    name: &LeaseName,
-) -> sqlx::Result<Option<Recorded>> {
+pub(crate) async fn read(link: &mut Link<'_>, name: &LeaseName) -> sqlx::Result<Option<Recorded>> {
     decode(&link.read_primary(List::of(&[READ_GENERATION], &values!(lease: name))).await?)
 }
 
 /// Clears `pending` for a generation that does not need the lease.
-pub(crate) async fn settle<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn settle(
+    link: &mut Link<'_>,
     name: &LeaseName,
     generation: i64,
 ) -> sqlx::Result<()> {
     link.write(List::of(&[SETTLE], &values!(lease: name, generation: generation))).await.map(drop)
 }
 
-fn decode<P: Sql>(found: &Response<P>) -> sqlx::Result<Option<Recorded>> {
+fn decode(found: &Response) -> sqlx::Result<Option<Recorded>> {
     let (pending, ended_token) = (found.int("pending")? == Some(1), found.int("ended_token")?);
     Ok(found.int("generation")?.map(|generation| Recorded { generation, pending, ended_token }))
 }

@@ -1,7 +1,7 @@
 //! `fenced_job_live_names`: which names of a schedule row are in use.
 
 use crate::{
-    backend::{Link, List, Sql, columns::constant_table, statement::Dialect, values},
+    backend::{Link, List, columns::constant_table, statement::Syntax, values},
     order::Order,
     plan::conflict::Sighting,
 };
@@ -19,11 +19,12 @@ pub(crate) enum Reporter {
 }
 
 /// Stores up to [`MOST_SIGHTINGS`] with one statement.
-pub(crate) async fn report<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn report(
+    link: &mut Link<'_>,
     reporter: Reporter,
     sightings: &[Sighting],
 ) -> sqlx::Result<()> {
+    let dialect = link.dialect();
     // All replicas lock the rows in one order, and PostgreSQL rejects a row that comes twice.
     let mut sorted = Vec::from_iter(sightings);
     sorted.order_by_key(|it| (&it.lease, &it.job, &it.other_job));
@@ -37,16 +38,16 @@ pub(crate) async fn report<P: Sql>(
     });
     let given =
         ["lease_name", "job", "other_job", "required", "declared", "live_since", "lifetime"];
-    let now = P::NOW;
+    let now = dialect.now();
     let new_rows = format!(
         "SELECT lease_name, job, other_job, required, declared, live_since, {now} AS seen_at, \
             {now} + lifetime AS expires_at FROM {}",
-        constant_table::<P>(&given, rows)
+        constant_table(dialect, &given, rows)
     );
 
     let table = link.tables.live_names();
     let columns = "lease_name, job, other_job, required, declared, live_since, seen_at, expires_at";
-    let (insert, old) = if P::DIALECT == Dialect::MySql {
+    let (insert, old) = if dialect.syntax() == Syntax::MySql {
         let insert = format!(
             "INSERT INTO {table} ({columns}) SELECT * FROM ({new_rows}) excluded \
              ON DUPLICATE KEY UPDATE"

@@ -3,7 +3,7 @@
 //! The macro sees such a call in the job's body, but not in a helper.
 
 use crate::{
-    backend::{Link, List, Sql, Tables, statements, values},
+    backend::{Link, List, Tables, statements, values},
     model::lease::LeaseName,
     plan::rows::new_version,
 };
@@ -36,8 +36,8 @@ pub(crate) fn reads_period(tables: &Tables) -> String {
 }
 
 /// With `becomes_required`, the job and its open periods are required from now on.
-pub(crate) async fn note<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn note(
+    link: &mut Link<'_>,
     lease: &LeaseName,
     schedule_id: i64,
     becomes_required: bool,

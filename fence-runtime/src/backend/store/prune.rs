@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::steps::FORGET_COMPLETED;
-use crate::backend::{Link, List, Row, Sql, Tables, now, statement::Dialect, statements, values};
+use crate::backend::{
+    Dialect, Link, List, Row, Tables, now, statement::Syntax, statements, values,
+};
 
 /// Rows in a page.
 pub(crate) const PAGE: usize = 500;
@@ -45,8 +47,8 @@ statements! {
 pub(crate) struct Position(Vec<String>);
 
 impl Position {
-    pub(crate) fn of_completion<P: Sql>(lease: &str, key: &str) -> Self {
-        Self(vec![P::key(lease), P::key(key)])
+    pub(crate) fn of_completion(dialect: Dialect, lease: &str, key: &str) -> Self {
+        Self(vec![dialect.key(lease), dialect.key(key)])
     }
 }
 
@@ -80,10 +82,10 @@ impl Table {
     }
 
     /// `row` is the table's name or alias.
-    fn is_expired<P: Sql>(self, tables: &Tables, row: &str) -> String {
-        let (now, done) = (P::NOW, tables.done());
+    fn is_expired(self, tables: &Tables, row: &str) -> String {
+        let (now, done) = (tables.dialect.now(), tables.done());
         match self {
-            Self::Completions if P::DIALECT == Dialect::Postgres => {
+            Self::Completions if tables.dialect.syntax() == Syntax::Postgres => {
                 "kept_until < clock_timestamp()".to_owned()
             }
             Self::Completions | Self::History => format!("kept_until < {now}"),
@@ -115,8 +117,8 @@ impl Table {
         }
     }
 
-    fn is_after<P: Sql>(self, Position(values): &Position) -> String {
-        if P::DIALECT != Dialect::MySql {
+    fn is_after(self, dialect: Dialect, Position(values): &Position) -> String {
+        if dialect.syntax() != Syntax::MySql {
             return format!("({}) > ({})", self.key().join(", "), values.join(", "));
         }
         // MySQL does not turn a row comparison into an index range.
@@ -125,36 +127,38 @@ impl Table {
         })
     }
 
-    fn position<P: Sql>(self, row: &Row<P>) -> Result<Position, sqlx::Error> {
+    fn position(self, dialect: Dialect, row: &Row) -> Result<Position, sqlx::Error> {
         let literals = self.key().iter().map(|&column| match column {
             "started_at" | "fence_token" => Ok(row.int(column)?.to_string()),
-            _ => Ok(P::key(&row.text(column)?)),
+            _ => Ok(dialect.key(&row.text(column)?)),
         });
         literals.collect::<Result<_, _>>().map(Position)
     }
 
     /// Selects the key and `columns` of the next page. The table's alias is `t`.
-    async fn read<P: Sql>(
+    async fn read(
         self,
-        link: &mut Link<'_, P>,
+        link: &mut Link<'_>,
         columns: &str,
         filter: &str,
         after: Option<&Position>,
-    ) -> Result<Page<Row<P>>, sqlx::Error> {
+    ) -> Result<Page<Row>, sqlx::Error> {
+        let dialect = link.dialect();
         let (table, key) = (self.name(link.tables), self.key().join(", "));
-        let after = after.map(|it| format!("AND {}", self.is_after::<P>(it))).unwrap_or_default();
+        let after =
+            after.map(|it| format!("AND {}", self.is_after(dialect, it))).unwrap_or_default();
         let select = format!(
             "SELECT {key}, {columns} FROM {table} t WHERE {filter} {after} \
              ORDER BY {key} LIMIT {PAGE}"
         );
         let rows = link.read(List::text(select)).await?.into_rows();
-        let last = rows.get(PAGE - 1).map(|row| self.position::<P>(row)).transpose()?;
+        let last = rows.get(PAGE - 1).map(|row| self.position(dialect, row)).transpose()?;
         Ok((rows, last))
     }
 
-    pub(crate) async fn delete<P: Sql>(
+    pub(crate) async fn delete(
         self,
-        link: &mut Link<'_, P>,
+        link: &mut Link<'_>,
         rows: &[Position],
     ) -> Result<(), sqlx::Error> {
         let is_row = |Position(values): &Position| {
@@ -162,7 +166,7 @@ impl Table {
             pairs.map(|(key, value)| format!("{key} = {value}")).collect::<Vec<_>>().join(" AND ")
         };
         let table = self.name(link.tables);
-        let is_expired = self.is_expired::<P>(link.tables, &table);
+        let is_expired = self.is_expired(link.tables, &table);
         let delete = |row| format!("DELETE FROM {table} WHERE {} AND {is_expired}", is_row(row));
         let list = rows.iter().map(delete).map(List::text).collect();
         link.write(list).await.map(drop)
@@ -171,39 +175,40 @@ impl Table {
 
 /// Whether the run that wrote a row may still be going on. A transaction that is open when its
 /// lease expires can still commit, hence the extra day.
-fn may_be_live<P: Sql>(tables: &Tables, owner: &str) -> String {
+fn may_be_live(tables: &Tables, owner: &str) -> String {
     format!(
         "(outcome IS NULL AND (SELECT count(*) FROM {} l WHERE l.lease_name = t.lease_name \
          AND l.owner_token = t.{owner} AND {} > {} - {DAY}) > 0)",
         tables.leases(),
-        P::micros("l.leased_until"),
-        P::NOW
+        tables.dialect.micros("l.leased_until"),
+        tables.dialect.now()
     )
 }
 
 /// Reads a page, with the column `is_expired`. The rows of live runs are not.
-async fn read_attempts<P: Sql>(
-    link: &mut Link<'_, P>,
+async fn read_attempts(
+    link: &mut Link<'_>,
     table: Table,
     (owner, columns): (&str, &str),
     after: Option<&Position>,
-) -> Result<Page<Row<P>>, sqlx::Error> {
+) -> Result<Page<Row>, sqlx::Error> {
     let columns = format!(
         "{columns}, CASE WHEN {} AND NOT {} THEN 1 ELSE 0 END AS is_expired",
-        table.is_expired::<P>(link.tables, "t"),
-        may_be_live::<P>(link.tables, owner)
+        table.is_expired(link.tables, "t"),
+        may_be_live(link.tables, owner)
     );
-    table.read::<P>(link, &columns, "1 = 1", after).await
+    table.read(link, &columns, "1 = 1", after).await
 }
 
 /// A page of the history. It ends at the first page that is newer than `retention`, in
 /// microseconds.
-pub(crate) async fn expired_history<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn expired_history(
+    link: &mut Link<'_>,
     after: Option<&Position>,
     retention: Option<i64>,
 ) -> Result<Page<Position>, sqlx::Error> {
-    let now = format!("{} AS now_us", P::NOW);
+    let dialect = link.dialect();
+    let now = format!("{} AS now_us", dialect.now());
     let (rows, mut last) = read_attempts(link, Table::History, ("id", &now), after).await?;
     if let (Some(retention), Some(row)) = (retention, rows.last())
         && row.int("started_at")?.saturating_add(retention) > row.int("now_us")?
@@ -213,7 +218,7 @@ pub(crate) async fn expired_history<P: Sql>(
     let mut expired = Vec::new();
     for row in &rows {
         if row.int("is_expired")? == 1 {
-            expired.push(Table::History.position::<P>(row)?);
+            expired.push(Table::History.position(dialect, row)?);
         }
     }
     Ok((expired, last))
@@ -221,13 +226,13 @@ pub(crate) async fn expired_history<P: Sql>(
 
 /// The position before the newest `count` entries that are older than `retention`. `None` if there
 /// are no more than those.
-pub(crate) async fn newest_due_history<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn newest_due_history(
+    link: &mut Link<'_>,
     retention: i64,
     count: u64,
 ) -> Result<Option<Position>, sqlx::Error> {
     // PostgreSQL would not use an index for a comparison with its running clock.
-    let before = now::<P>(link.conn).await?.saturating_sub(retention);
+    let before = now(link.conn).await?.saturating_sub(retention);
     let key = Table::History.key();
     let select = format!(
         "SELECT {} FROM {} WHERE started_at < {before} ORDER BY {} DESC LIMIT 1 OFFSET {count}",
@@ -236,12 +241,12 @@ pub(crate) async fn newest_due_history<P: Sql>(
         key.join(" DESC, ")
     );
     let rows = link.read(List::text(select)).await?.into_rows();
-    rows.first().map(|row| Table::History.position(row)).transpose()
+    rows.first().map(|row| Table::History.position(link.dialect(), row)).transpose()
 }
 
 /// Deletes the expired work rows of a page, with their steps. Returns their number.
-pub(crate) async fn prune_work<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn prune_work(
+    link: &mut Link<'_>,
     after: Option<&Position>,
 ) -> Result<(usize, Option<Position>), sqlx::Error> {
     let (rows, last) =
@@ -267,23 +272,29 @@ pub(crate) async fn prune_work<P: Sql>(
 }
 
 /// A page of the expired records of steps.
-pub(crate) async fn expired_steps<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn expired_steps(
+    link: &mut Link<'_>,
     after: Option<&Position>,
 ) -> Result<Page<Position>, sqlx::Error> {
-    let is_expired = Table::Steps.is_expired::<P>(link.tables, "t");
-    let (rows, last) = Table::Steps.read::<P>(link, "ordinal", &is_expired, after).await?;
-    Ok((rows.iter().map(|row| Table::Steps.position(row)).collect::<Result<_, _>>()?, last))
+    let is_expired = Table::Steps.is_expired(link.tables, "t");
+    let (rows, last) = Table::Steps.read(link, "ordinal", &is_expired, after).await?;
+    Ok((
+        rows.iter()
+            .map(|row| Table::Steps.position(link.dialect(), row))
+            .collect::<Result<_, _>>()?,
+        last,
+    ))
 }
 
 /// Deletes the steps, or the work rows, that these records make obsolete.
-pub(crate) async fn prune_completed<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn prune_completed(
+    link: &mut Link<'_>,
     table: Table,
     records: &[Expired],
 ) -> Result<(), sqlx::Error> {
-    let leases = BTreeSet::from_iter(records.iter().map(|record| P::key(&record.lease)));
-    let keys = BTreeSet::from_iter(records.iter().map(|record| P::key(&record.key)));
+    let dialect = link.dialect();
+    let leases = BTreeSet::from_iter(records.iter().map(|record| dialect.key(&record.lease)));
+    let keys = BTreeSet::from_iter(records.iter().map(|record| dialect.key(&record.key)));
     let find = format!(
         "SELECT DISTINCT lease_name, work_key FROM {} \
          WHERE lease_name IN ({}) AND work_key IN ({})",
@@ -311,13 +322,14 @@ pub(crate) struct Expired {
 }
 
 /// A page of all completion records, or of the expired ones of a `lease`.
-pub(crate) async fn expired_completions<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn expired_completions(
+    link: &mut Link<'_>,
     lease: Option<&str>,
     after: Option<&Position>,
 ) -> Result<Page<Expired>, sqlx::Error> {
+    let dialect = link.dialect();
     let (is_expired, leases) =
-        (Table::Completions.is_expired::<P>(link.tables, "t"), link.tables.leases());
+        (Table::Completions.is_expired(link.tables, "t"), link.tables.leases());
     let of_lease = |value: &str| {
         format!(
             "CASE WHEN {is_expired} THEN \
@@ -327,11 +339,11 @@ pub(crate) async fn expired_completions<P: Sql>(
     let columns = format!(
         "{} AS acquisitions, {} AS idle_us",
         of_lease("l.fence_token - t.fence_token"),
-        of_lease(&format!("{} - {}", P::NOW, P::micros("l.acquired_at")))
+        of_lease(&format!("{} - {}", dialect.now(), dialect.micros("l.acquired_at")))
     );
-    let filter = lease.map(|lease| format!("lease_name = {} AND {is_expired}", P::key(lease)));
+    let filter = lease.map(|lease| format!("lease_name = {} AND {is_expired}", dialect.key(lease)));
     let filter = filter.as_deref().unwrap_or("1 = 1");
-    let (rows, last) = Table::Completions.read::<P>(link, &columns, filter, after).await?;
+    let (rows, last) = Table::Completions.read(link, &columns, filter, after).await?;
     let mut expired = Vec::new();
     for row in &rows {
         if let Some(acquisitions) = row.opt_int("acquisitions")? {
@@ -357,8 +369,8 @@ pub(crate) struct Dependent {
 }
 
 /// Those of the records' leases.
-pub(crate) async fn dependents<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn dependents(
+    link: &mut Link<'_>,
     records: &[Expired],
 ) -> Result<Vec<Dependent>, sqlx::Error> {
     let leases = BTreeSet::from_iter(records.iter().map(|record| &record.lease));

@@ -24,22 +24,23 @@ statements! {
 /// What receipts need from a database.
 pub trait Receipts: Leases {
     /// Deletes up to `$limit` receipts: those of `$token`, and those before its predecessor.
-    const PRUNE_RECEIPTS: Statement;
+    fn prune_receipts(&self) -> Statement;
 
     /// Statements that fail with a lock timeout while the transaction `$mark` is open.
-    fn await_end(values: &Values) -> List;
+    fn await_end(&self, values: &Values) -> List;
 }
 
 /// How the fenced transaction with this ID ended, or `None` if it is still open.
-pub(crate) async fn look_up<P: Receipts>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn look_up(
+    link: &mut Link<'_>,
     id: &Identity,
     tx_id: &str,
 ) -> sqlx::Result<Option<End>> {
+    let dialect = link.dialect();
     let values = values!(..id.values(), mark: tx_id);
-    let list = P::await_end(&values).and(&[FIND_RECEIPT, READ_LEASE], &values);
+    let list = dialect.await_end(&values).and(&[FIND_RECEIPT, READ_LEASE], &values);
     let found = match link.write(list).await {
-        Err(error) if P::is_lock_timeout(&error) => return Ok(None),
+        Err(error) if dialect.is_lock_timeout(&error) => return Ok(None),
         found => found?,
     };
     if found.row_with("mark").is_some() {
@@ -64,20 +65,18 @@ pub(crate) fn deletion(id: &Identity, tx_ids: &[String]) -> List {
 
 /// Deletes the run's [spent](crate::backend::lease::Late::spend_receipt) receipts, and returns how
 /// many.
-pub(crate) async fn prune_spent<P: Receipts>(
-    link: &mut Link<'_, P>,
-    id: &Identity,
-) -> sqlx::Result<u64> {
+pub(crate) async fn prune_spent(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<u64> {
     let list = deletion(id, &id.late.take_spent_receipts());
     Ok(link.write(list.durable(false)).await?.changed(DELETE_RECEIPT))
 }
 
 /// Deletes receipts after a run has ended, and returns how many.
-pub(crate) async fn prune<P: Receipts>(link: &mut Link<'_, P>, id: &Identity) -> sqlx::Result<u64> {
+pub(crate) async fn prune(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<u64> {
+    let dialect = link.dialect();
     let values = values!(..id.values(), limit: PRUNE_BATCH_SIZE.cast_signed());
     // `PRUNE_RECEIPTS` cannot tell which receipts of guards are spent.
     let mut guards = id.late.take_spent_receipts();
     guards.retain(|tx_id| tx_id.starts_with(GUARD_PREFIX));
-    let list = deletion(id, &guards).and(&[P::PRUNE_RECEIPTS], &values);
-    Ok(link.write(list).await?.changed(P::PRUNE_RECEIPTS))
+    let list = deletion(id, &guards).and(&[dialect.prune_receipts()], &values);
+    Ok(link.write(list).await?.changed(dialect.prune_receipts()))
 }

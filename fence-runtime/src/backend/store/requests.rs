@@ -1,7 +1,7 @@
 //! What a scheduler polls for: requests, pauses, and jobs that others have changed.
 
 use crate::{
-    backend::{Link, List, Sql, statements, values},
+    backend::{Link, List, statements, values},
     model::{
         lease::LeaseName,
         pauses::{AFTER_RULES, Pauses, RULE},
@@ -62,8 +62,8 @@ pub(crate) struct Cursor {
 }
 
 /// The clock, the pauses, and the requests that follow the cursor, in no order.
-pub(crate) async fn poll<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn poll(
+    link: &mut Link<'_>,
     Cursor { others, retries }: &Cursor,
 ) -> sqlx::Result<(i64, Pauses, Vec<Pending>)> {
     let values = values!(
@@ -71,7 +71,7 @@ pub(crate) async fn poll<P: Sql>(
         retries: RETRY, limit: REQUESTS_READ as i64, rules: RULE, after_rules: AFTER_RULES,
     );
     // Not prepared, because the best join depends on the size of the tables.
-    let response = link.read(List::text(POLL.inline::<P>(link.tables, &values))).await?;
+    let response = link.read(List::text(POLL.inline(link.tables, &values))).await?;
     let (mut requests, mut pauses) = (Vec::new(), Vec::new());
     for row in response.rows_with("id") {
         if let Some(reason) = row.opt_text("job_pause")? {
@@ -109,11 +109,8 @@ pub(crate) struct Changed {
 
 /// The changes since this time that a replica does not notice before the job's next occurrence. It
 /// reads the whole table.
-pub(crate) async fn changed<P: Sql>(
-    link: &mut Link<'_, P>,
-    since: i64,
-) -> sqlx::Result<Vec<Changed>> {
-    let find = FIND_CHANGED.inline::<P>(link.tables, &values!(since: since));
+pub(crate) async fn changed(link: &mut Link<'_>, since: i64) -> sqlx::Result<Vec<Changed>> {
+    let find = FIND_CHANGED.inline(link.tables, &values!(since: since));
     let mut changed = Vec::new();
     for row in link.read(List::text(find)).await?.into_rows() {
         let Ok(lease) = LeaseName::new(row.text("lease_name")?) else { continue };

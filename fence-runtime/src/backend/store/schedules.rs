@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{delays, history, leases::CREATE_LEASE, transitions};
 use crate::{
-    backend::{Columns, Leases, Link, List, Note, Values, statements, values},
+    backend::{Columns, Link, List, Note, Values, statements, values},
     model::lease::LeaseName,
     order::Order,
     plan::{
@@ -192,8 +192,8 @@ pub(crate) struct Unsaved {
 }
 
 /// Stores all in one transaction. Returns for each whether its rows were still as they were read.
-pub(crate) async fn save<P: Leases>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn save(
+    link: &mut Link<'_>,
     unsaved: &[Unsaved],
     holder: &str,
     history: Option<Duration>,
@@ -210,7 +210,7 @@ pub(crate) async fn save<P: Leases>(
         }))
     };
     let mut response = link.write(list(true)).await;
-    if response.as_ref().is_err_and(P::may_be_gap_lock) {
+    if response.as_ref().is_err_and(|it| link.dialect().may_be_gap_lock(it)) {
         // The first acquire of each lease creates its row instead.
         response = link.write(list(false)).await;
     }

@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Columns, End, Identity, Link, List, Protocol, Row, Sql, Values, is_executing, statements,
-        values, values::SecretJson,
+        Columns, End, Identity, Link, List, Row, Values, is_executing, statements, values,
+        values::SecretJson,
     },
     plan::{
         attempt::Attempt,
@@ -116,7 +116,7 @@ impl Record {
             .and(&[RECORD_STEP], &values)
     }
 
-    fn decode<P: Sql>(row: &Row<P>) -> sqlx::Result<Self> {
+    fn decode(row: &Row) -> sqlx::Result<Self> {
         let batches = row.opt_int("batches")?;
         Ok(Self {
             step: row.text("step")?.into(),
@@ -143,8 +143,8 @@ fn of_work(id: &Identity) -> Values {
 
 /// Marks the run's work and returns its row and its records, or `None` if the run has lost its
 /// lease. A run whose work has no row yet needs the `new` attempt. It is safe to repeat.
-pub(crate) async fn load<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn load(
+    link: &mut Link<'_>,
     id: &Identity,
     new: Option<&Arc<Attempt>>,
 ) -> sqlx::Result<Option<(WorkRow, Vec<Record>)>> {
@@ -163,8 +163,8 @@ pub(crate) async fn load<P: Sql>(
     Ok(Some((WorkRow::decode(row)?, records)))
 }
 
-pub(crate) async fn read<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn read(
+    link: &mut Link<'_>,
     id: &Identity,
     step: &str,
 ) -> sqlx::Result<Option<Record>> {
@@ -173,8 +173,8 @@ pub(crate) async fn read<P: Sql>(
 }
 
 /// The address of a step's row on PostgreSQL.
-pub(crate) async fn locate<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn locate(
+    link: &mut Link<'_>,
     id: &Identity,
     step: &str,
 ) -> sqlx::Result<Option<String>> {
@@ -183,10 +183,7 @@ pub(crate) async fn locate<P: Sql>(
 }
 
 /// The names of the recorded steps of the run's work.
-pub(crate) async fn names<P: Sql>(
-    link: &mut Link<'_, P>,
-    id: &Identity,
-) -> sqlx::Result<Vec<Arc<str>>> {
+pub(crate) async fn names(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<Vec<Arc<str>>> {
     let response = link.read_primary(List::of(&[READ_STEP_NAMES], &of_work(id))).await?;
     response.rows_with("step").map(|row| row.text("step").map(Arc::from)).collect()
 }
@@ -200,15 +197,15 @@ pub(super) fn prune(id: &Identity) -> List {
 }
 
 /// How the transaction `tx_id` of a server `session` ended, or `None` if it may still be open.
-pub(crate) async fn look_up<P: Protocol>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn look_up(
+    link: &mut Link<'_>,
     id: &Identity,
     step: &str,
     tx_id: &str,
     session: &Values,
 ) -> sqlx::Result<Option<End>> {
     // On SQLite, the write below waits for it.
-    let has_ended = P::ONE_WRITER || is_executing(link, session).await?.is_none();
+    let has_ended = link.dialect().has_one_writer() || is_executing(link, session).await?.is_none();
     let values = values!(..of_work(id), step: step);
     let found = link.write(List::of(&[READ_STEP, READ_LEASE], &values)).await?;
     if found.text("mark")?.as_deref() == Some(tx_id) {

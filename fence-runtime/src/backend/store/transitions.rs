@@ -22,8 +22,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Claim, Columns, Identity, LeaseRow, Link, List, Note, Sql, Statement, Values, statements,
-        values,
+        Claim, Columns, Identity, LeaseRow, Link, List, Note, Statement, Values, statements, values,
     },
     model::{
         retry::Retry,
@@ -335,7 +334,7 @@ pub(super) fn start(Claim { name, owner, attempt }: &Claim, holder: &str) -> Lis
 }
 
 /// Stores a late (see `Late`) attempt, unless the run has lost its lease.
-pub(crate) async fn start_late<P: Sql>(link: &mut Link<'_, P>, claim: &Claim) -> sqlx::Result<()> {
+pub(crate) async fn start_late(link: &mut Link<'_>, claim: &Claim) -> sqlx::Result<()> {
     link.write(start(claim, "")).await.map(drop)
 }
 
@@ -416,11 +415,8 @@ pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
 }
 
 /// Follows the first step of a revocation, which has expired this live lease.
-pub(crate) async fn interrupt_if_paused<P: Sql>(
-    link: &mut Link<'_, P>,
-    lease: &LeaseRow,
-) -> sqlx::Result<()> {
-    let pauses = link.read(List::text(read_pauses::<P>(link.tables))).await?;
+pub(crate) async fn interrupt_if_paused(link: &mut Link<'_>, lease: &LeaseRow) -> sqlx::Result<()> {
+    let pauses = link.read(List::text(read_pauses(link.tables))).await?;
     let pauses = pauses_in(&pauses)?;
     let is_lease_paused = lease.paused.is_some() || pauses.of_all().is_some();
     let jobs = pauses.iter().map(|(job, _)| job.as_str()).chain(is_lease_paused.then_some(""));
@@ -436,8 +432,8 @@ pub(crate) async fn interrupt_if_paused<P: Sql>(
 
 /// Follows a newer generation, once the run with `token` has lost the lease or released it. The
 /// target's key, if it has one, replaces that run's. Returns whether it has dropped that key.
-pub(crate) async fn supersede<P: Sql>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn supersede(
+    link: &mut Link<'_>,
     Target { lease, job, key, renamed_from, .. }: &Target,
     token: i64,
 ) -> sqlx::Result<bool> {

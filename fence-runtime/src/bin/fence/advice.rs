@@ -2,11 +2,7 @@
 
 use fence_runtime::admin::{Selector, WorkAction};
 
-use crate::{
-    command,
-    database::{AnyAdmin, call},
-    output::log,
-};
+use crate::{command, database::AnyAdmin, output::log};
 
 /// The command has its result already, so an error here must not change that.
 pub(crate) async fn advise(
@@ -15,7 +11,7 @@ pub(crate) async fn advise(
     selector: &Selector,
     lease: Option<&str>,
 ) {
-    let all = call!(admin, advice(action, selector)).unwrap_or_default();
+    let all = admin.advice(action, selector).await.unwrap_or_default();
     for advice in &all {
         log(&format!("note: {advice}."));
     }

@@ -8,7 +8,7 @@ use crate::{
     action_args::{Selection, WorkSelection},
     advice::advise,
     conflicts,
-    database::{AnyAdmin, call},
+    database::AnyAdmin,
     exit::{Exit, Result},
     output::{self, Report, log, units},
     prompt::{Progress, confirm},
@@ -65,7 +65,7 @@ pub(crate) async fn dismiss(
     let selector = match lease {
         Some(lease) => {
             let (name, _) = &known_lease(admin, lease).await?;
-            call!(admin, select_unfinished(name, job.as_deref(), work_key))?
+            admin.select_unfinished(name, job.as_deref(), work_key).await?
         }
         None => select(admin, selection).await?,
     };
@@ -93,7 +93,7 @@ pub(crate) async fn dismiss(
     }
     let (shown, reason) = (&selector.as_of(now), reason.as_deref().unwrap_or(""));
     let mut progress = Progress::new("dismissing", total);
-    let count = call!(admin, dismiss_selected(shown, reason, |done| progress.set(done)))?;
+    let count = admin.dismiss_selected(shown, reason, |done| progress.set(done)).await?;
     if count < total {
         progress.log("warning: some work is running or has changed: see `fence unfinished`");
     }

@@ -13,7 +13,7 @@ use crate::{
     action_args::{CancelArgs, Selection},
     advice::advise,
     bulk::{PREVIEW, select},
-    database::{AnyAdmin, call},
+    database::AnyAdmin,
     exit::{Exit, Failure, Result},
     output::{Report, log, table, units},
     prompt::confirm,
@@ -36,7 +36,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
             confirm(&format!("This cancels {key} on {lease}, whether or not it exists. {EFFECT}"))
                 .await?;
         }
-        return report(call!(admin, cancel_unknown_work(name, job, key, *wait, reason)));
+        return report(admin.cancel_unknown_work(name, job, key, *wait, reason).await);
     }
     let hint = |mut failure: Failure| {
         if failure.exit == Exit::Usage && work_key.is_some() {
@@ -48,14 +48,14 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
     let selector = select(admin, &work.selection).await.map_err(hint)?;
     let selector = narrow(admin, selector, &work.filter, zone).await?;
     let unit = work_key.as_ref().map(|key| selector.clone().key(key));
-    let mut open = call!(admin, open_work(unit.as_ref().unwrap_or(&selector)))?;
+    let mut open = admin.open_work(unit.as_ref().unwrap_or(&selector)).await?;
     if open.is_empty() && work_key.is_none() {
         known_work(admin, &selector, &work.filter).await?;
         advise(admin, WorkAction::Cancel, &selector, work.selection.lease.as_deref()).await;
     }
     if let Some(prefix) = work_key.as_ref().filter(|key| open.is_empty() && !key.is_empty()) {
         // `payout:1` does not mean `payout:12`.
-        open = call!(admin, open_work(&selector.key_prefix(prefix)))?;
+        open = admin.open_work(&selector.key_prefix(prefix)).await?;
         open.retain(|it| it.period_end.is_some());
         if let [first, _, ..] = &open[..] {
             let key = &first.work_key;
@@ -68,17 +68,17 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &CancelArgs, zone: &TimeZone) ->
         return Ok(Report::new(preview(&open, zone), json));
     }
     if let Some(unit) = unit.filter(|_| open.is_empty()) {
-        if call!(admin, knows_work(&unit))? {
+        if admin.knows_work(&unit).await? {
             advise(admin, WorkAction::Cancel, &unit, work.selection.lease.as_deref()).await;
         }
         // It reports whether the work is done or unknown.
-        return report(call!(admin, cancel(&unit, *wait, reason))).map_err(hint);
+        return report(admin.cancel(&unit, *wait, reason).await).map_err(hint);
     }
     preview(&open, zone).iter().for_each(|line| log(line));
     if !open.is_empty() && !yes {
         confirm(&format!("This stops {} for good. {EFFECT}", units(open.len() as u64))).await?;
     }
-    report(call!(admin, cancel_work(&open, *wait, reason)))
+    report(admin.cancel_work(&open, *wait, reason).await)
 }
 
 fn preview(open: &[OpenWork], zone: &TimeZone) -> Vec<String> {

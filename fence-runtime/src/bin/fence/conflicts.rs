@@ -5,21 +5,17 @@ use std::time::Duration;
 use fence_runtime::admin::Selector;
 
 use crate::{
-    action_args::Selection,
-    database::{AnyAdmin, call, each},
-    exit::Result,
-    output::count,
-    prompt::confirm,
+    action_args::Selection, database::AnyAdmin, exit::Result, output::count, prompt::confirm,
 };
 
 /// `fence status` may have reported a conflict with any `--grace`.
 fn without_grace(admin: &AnyAdmin) -> AnyAdmin {
-    each!(map admin, it => it.with_grace_period(Duration::ZERO))
+    admin.with_grace_period(Duration::ZERO)
 }
 
 /// What [`dismiss`] would close, if anything.
 pub(crate) async fn preview(admin: &AnyAdmin, selector: &Selector) -> Result<Option<String>> {
-    let jobs = call!(&without_grace(admin), jobs(selector))?.jobs;
+    let jobs = without_grace(admin).jobs(selector).await?.jobs;
     let conflicts: u64 = jobs.iter().map(|job| job.conflicts).sum();
     Ok((conflicts > 0).then(|| {
         let conflicts = count(conflicts as usize, "conflict");
@@ -40,5 +36,5 @@ pub(crate) async fn dismiss(
         confirm(&effect).await?;
     }
     let reason = args.reason.as_deref().unwrap_or("");
-    Ok(call!(&without_grace(admin), dismiss_conflicts(selector, reason))? as usize)
+    Ok(without_grace(admin).dismiss_conflicts(selector, reason).await? as usize)
 }

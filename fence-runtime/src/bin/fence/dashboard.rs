@@ -11,7 +11,7 @@ use tokio::{net::TcpListener, signal::ctrl_c, time::timeout};
 
 use crate::{
     args::DashboardArgs,
-    database::{AnyAdmin, Certificates, each, user},
+    database::{AnyAdmin, Certificates, user},
     exit::{Exit, Result},
     output::Report,
 };
@@ -31,8 +31,8 @@ pub(crate) async fn serve(
     };
     // It has no login, so the user who has started it may not be the one who acts.
     let actor = user().map_or("dashboard".to_owned(), |user| format!("dashboard of {user}"));
-    let admin = admin.with(&thresholds);
-    let dashboard = each!(admin, it => Dashboard::new(it.with_actor(&actor)).actions(actions));
+    let admin = thresholds.apply_to(admin);
+    let dashboard = Dashboard::new(admin.with_actor(&actor)).actions(actions);
     let recovery = map_response_with_state(Arc::new(certificates), reload_after_outage);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
     let url = format!("http://{}/", listener.local_addr().map_err(failed)?);

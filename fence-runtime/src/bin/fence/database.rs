@@ -27,7 +27,8 @@ pub(crate) enum Any<P, M, S> {
     Sqlite(S),
 }
 
-pub(crate) type AnyAdmin = Any<Admin<Postgres>, Admin<MySql>, Admin<Sqlite>>;
+/// An [`Admin`] of any database.
+pub(crate) type AnyAdmin = Admin<()>;
 
 /// Evaluates an expression with the content of an [`Any`]. `map` wraps the result again.
 macro_rules! each {
@@ -47,18 +48,11 @@ macro_rules! each {
     };
 }
 
-/// Awaits a method of an [`AnyAdmin`].
-macro_rules! call {
-    ($admin:expr, $($method:tt)+) => {
-        $crate::database::each!($admin, it => Box::pin(it.$($method)+).await)
-    };
-}
+pub(crate) use each;
 
-pub(crate) use {call, each};
-
-impl AnyAdmin {
-    pub(crate) fn with(&self, Thresholds { grace, hung_after }: &Thresholds) -> Self {
-        each!(map self, it => it.with_grace_period(*grace).with_hung_after(*hung_after))
+impl Thresholds {
+    pub(crate) fn apply_to(&self, admin: &AnyAdmin) -> AnyAdmin {
+        admin.with_grace_period(self.grace).with_hung_after(self.hung_after)
     }
 }
 
@@ -143,13 +137,13 @@ impl<'a> Database<'a> {
     }
 
     pub(crate) async fn admin(&self) -> Result<AnyAdmin> {
-        Ok(each!(map self.pool, pool => {
+        Ok(each!(self.pool, pool => {
             let mut builder = Admin::builder(pool.clone()).table_prefix(self.prefix());
             if let Some(schema) = &self.options.schema {
                 builder = builder.schema(schema);
             }
             let actor = user().unwrap_or_else(|| "command line".to_owned());
-            builder.actor(actor).build().await.map_err(|error| self.explain(error))?
+            builder.actor(actor).build().await.map_err(|error| self.explain(error))?.erased()
         }))
     }
 

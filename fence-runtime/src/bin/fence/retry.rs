@@ -11,7 +11,7 @@ use crate::{
     actions::WHO_STARTS,
     advice::advise,
     bulk::{PREVIEW, preview, select},
-    database::{AnyAdmin, call},
+    database::AnyAdmin,
     exit::{Exit, Result},
     output::{Report, log, units},
     prompt::{Progress, confirm},
@@ -55,7 +55,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> 
     };
     let mut awaited = None;
     if args.wait {
-        awaited = Some(call!(admin, failing_work(&retry.all))?);
+        awaited = Some(admin.failing_work(&retry.all).await?);
     }
     let retried = retry.request(confirmed.summary.total).await?;
     let mut lines = vec![headline(&confirmed, &retried, named_key(args))];
@@ -144,7 +144,7 @@ impl Retry<'_> {
         }
         let reason = reason.as_deref().unwrap_or("");
         let mut progress = Progress::new("requesting", total);
-        Ok(call!(self.admin, retry(&self.all, reason, |done| progress.set(done)))?)
+        Ok(self.admin.retry(&self.all, reason, |done| progress.set(done)).await?)
     }
 
     async fn await_result(
@@ -183,7 +183,7 @@ impl Retry<'_> {
         let mut is_left = unfinished + failing > 0;
         // Work that was only waiting is not listed, also while it runs or if no scheduler has it.
         if let Some(key) = named_key(args).filter(|_| confirmed.summary.total > 0 && !is_left) {
-            is_left = !call!(admin, open_work(&self.listed.clone().key(key)))?.is_empty();
+            is_left = !admin.open_work(&self.listed.clone().key(key)).await?.is_empty();
             report.lines.extend(is_left.then(|| format!("{key} is not done yet.")));
         }
         if !is_left {
@@ -199,14 +199,14 @@ impl Retry<'_> {
     }
 
     async fn count(&self, selector: &Selector) -> Result<u64> {
-        Ok(call!(self.admin, unfinished(&UnfinishedQuery::from(selector.clone()).limit(1)))?.total)
+        Ok(self.admin.unfinished(&UnfinishedQuery::from(selector.clone()).limit(1)).await?.total)
     }
 
     /// `--job` also selects by a former name, but the job runs under its latest one.
     async fn note_other_names(&self, has_failing: bool) -> Result<()> {
         let Selection { lease, job, .. } = &self.args.work.selection;
         let Some(given) = job else { return Ok(()) };
-        for it in call!(self.admin, jobs(&self.all))?.jobs {
+        for it in self.admin.jobs(&self.all).await?.jobs {
             // Dismissed work, which needs a lease, is not counted as unfinished.
             let has_work =
                 it.unfinished > 0 || lease.is_some() || (has_failing && it.open_work > 0);
@@ -218,7 +218,7 @@ impl Retry<'_> {
     }
 
     async fn warn_if_late(&self) {
-        let page = call!(self.admin, jobs(&self.all));
+        let page = self.admin.jobs(&self.all).await;
         if page.is_ok_and(|page| page.jobs.iter().any(|job| job.late > 0)) {
             log("warning: the job is overdue; check that a replica is running");
         }
@@ -226,7 +226,7 @@ impl Retry<'_> {
 
     /// Keeps a success from reading as an all-clear.
     async fn note_other_failures(&self) {
-        let page = call!(self.admin, jobs(&self.all));
+        let page = self.admin.jobs(&self.all).await;
         if page.is_ok_and(|page| page.jobs.iter().any(|job| job.failing + job.overdue > 0)) {
             log("note: work that was not selected is failing or overdue: see `fence jobs`");
         }

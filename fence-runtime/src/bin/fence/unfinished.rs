@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::{
     args::{UnfinishedArgs, WorkFilter},
-    database::{AnyAdmin, call, each},
+    database::AnyAdmin,
     exit::{Exit, Result},
     output::{Report, table, units},
     suggest::{known_prefix, known_work, lease_or_job},
@@ -22,7 +22,7 @@ use crate::{
 const ERRORS: usize = 10;
 
 pub(crate) async fn run(admin: &AnyAdmin, args: UnfinishedArgs, zone: &TimeZone) -> Result<Report> {
-    let admin = &each!(map admin, it => it.with_grace_period(args.grace));
+    let admin = &admin.with_grace_period(args.grace);
     let (search, job) = lease_or_job(admin, args.lease.as_deref(), args.job.as_deref()).await?;
     let mut selector = job.into_iter().fold(Selector::all().search(search), Selector::job);
     if let Some(prefix) = &args.prefix {
@@ -55,7 +55,7 @@ pub(crate) async fn narrow(
     }
     let selector = key.iter().fold(selector, Selector::key_prefix);
     let Some(time) = at else { return Ok(selector) };
-    let now = call!(admin, status(&StatusQuery::new().limit(1)))?.now;
+    let now = admin.status(&StatusQuery::new().limit(1)).await?.now;
     Ok(selector.at(Clock { now, zone }.parse_time(time)?))
 }
 
@@ -66,13 +66,13 @@ pub(crate) async fn list(
     limit: usize,
     zone: &TimeZone,
 ) -> Result<(Report, UnfinishedSummary)> {
-    let summary = call!(admin, unfinished_summary(selector))?;
+    let summary = admin.unfinished_summary(selector).await?;
     let UnfinishedSummary { now, total, failing, errors, obstacles, .. } = &summary;
     let mut query = UnfinishedQuery::from(selector.clone()).known_total(*total);
     let mut work = Vec::new();
     let has_more = loop {
         query = query.limit(limit - work.len());
-        let page = call!(admin, unfinished(&query))?;
+        let page = admin.unfinished(&query).await?;
         work.extend(page.work);
         match page.next {
             Some(next) if work.len() < limit => query = query.after(next),
@@ -83,7 +83,7 @@ pub(crate) async fn list(
     if *total == 0 {
         // The wrong month must not read as an all-clear.
         let all = UnfinishedQuery::from(selector.clone().any_work()).limit(1);
-        if let others @ 1.. = call!(admin, unfinished(&all))?.total {
+        if let others @ 1.. = admin.unfinished(&all).await?.total {
             let others = format!("Unfinished with another key or time: {}.", units(others));
             lines = vec![format!("No unfinished work matches. {others}")];
         }

@@ -9,7 +9,7 @@ use fence_runtime::{
 use tokio::time::sleep;
 
 use crate::{
-    database::{AnyAdmin, call},
+    database::AnyAdmin,
     exit::{Exit, Result},
     prompt::Progress,
     time::duration,
@@ -32,7 +32,7 @@ pub(crate) async fn wait(
     let (mut progress, mut delay) = (Progress::new("retrying", total), Duration::from_millis(50));
     let (mut pending, mut advanced, mut has_warned) = (total, Instant::now(), false);
     loop {
-        let problem = match call!(admin, pending_attempts(selector, failing)) {
+        let problem = match admin.pending_attempts(selector, failing).await {
             Ok(now) if now.total == now.blocked => return Ok(now.total),
             Ok(now) => {
                 if std::mem::replace(&mut pending, now.total) > now.total || now.active > 0 {

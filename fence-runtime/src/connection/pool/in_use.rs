@@ -1,23 +1,20 @@
 //! A connection that a job or a lease query is using.
 
-use std::{
-    io,
-    ops::{Deref, DerefMut},
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{runtime::Handle, sync::OwnedSemaphorePermit};
 
 use super::{Connections, User, is_timeout, is_unusable};
 use crate::{
-    backend::{Backend, Driver, Link, Tables},
+    backend::{Conn, Link, Tables},
     connection::{
         budget::Permit,
         idle::Live,
         timeout::{ToTheEnd, with_timeout},
     },
 };
+
+const THERE: &str = "a connection is there until it is consumed";
 
 /// Counts a connection towards the limit of its kind.
 pub(super) enum Admission {
@@ -26,18 +23,18 @@ pub(super) enum Admission {
 }
 
 /// A connection in use. Dropping it closes it: only [`finished`](Self::finished) keeps it.
-pub(crate) struct Connection<DB: Backend> {
+pub(crate) struct Connection {
     /// `None` only while the value is being consumed.
-    pub(super) live: Option<Live<DB>>,
+    pub(super) live: Option<Live>,
     /// It was idle, and may have died unnoticed.
     pub(super) is_unverified: bool,
     pub(super) user: User,
-    pub(super) home: Arc<Connections<DB>>,
+    pub(super) home: Arc<Connections>,
     pub(super) runtime: Handle,
     pub(super) admission: Admission,
 }
 
-impl<DB: Backend> Connection<DB> {
+impl Connection {
     pub(crate) fn runtime(&self) -> &Handle {
         &self.runtime
     }
@@ -64,13 +61,14 @@ impl<DB: Backend> Connection<DB> {
         T: Send + 'static,
         W: Future<Output = Result<T, sqlx::Error>> + Send + 'static,
     {
+        let dialect = self.home.dialect();
         let (home, runtime) = (self.home.clone(), self.runtime.clone());
-        let may_be_silent = self.is_unverified && !DB::Protocol::ONE_WRITER;
+        let may_be_silent = self.is_unverified && !dialect.has_one_writer();
         let timeout = if may_be_silent { home.silence_timeout() } else { self.response_timeout() };
         let request = request(self);
         ToTheEnd::new(runtime, async move {
             with_timeout(timeout, request).await.flatten().map_err(|error| {
-                if is_timeout(&error) || is_unusable::<DB>(&error) {
+                if is_timeout(&error) || is_unusable(dialect, &error) {
                     home.discard_idle();
                 }
                 match error {
@@ -88,9 +86,13 @@ impl<DB: Backend> Connection<DB> {
         self.is_unverified = false;
     }
 
-    pub(crate) fn link<'c>(&'c mut self, tables: &'c Tables) -> Link<'c, DB::Protocol> {
-        let live = self.live.as_mut().expect("a connection is there until it is consumed");
-        Link { conn: &mut live.conn, session: &mut live.session, tables }
+    pub(crate) fn conn(&mut self) -> &mut Conn {
+        self.live.as_mut().expect(THERE).conn.conn()
+    }
+
+    pub(crate) fn link<'c>(&'c mut self, tables: &'c Tables) -> Link<'c> {
+        let live = self.live.as_mut().expect(THERE);
+        Link { conn: live.conn.conn(), session: &mut *live.session, tables }
     }
 
     /// Keeps the connection for the next user. It must be outside of every transaction.
@@ -109,21 +111,7 @@ impl<DB: Backend> Connection<DB> {
     }
 }
 
-impl<DB: Backend> Deref for Connection<DB> {
-    type Target = DB::Connection;
-
-    fn deref(&self) -> &DB::Connection {
-        &self.live.as_ref().expect("a connection is there until it is consumed").conn
-    }
-}
-
-impl<DB: Backend> DerefMut for Connection<DB> {
-    fn deref_mut(&mut self) -> &mut DB::Connection {
-        &mut self.live.as_mut().expect("a connection is there until it is consumed").conn
-    }
-}
-
-impl<DB: Backend> Drop for Connection<DB> {
+impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(live) = self.live.take() {
             let _inside = self.runtime.enter();

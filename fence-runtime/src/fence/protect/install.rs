@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use sqlx::{AssertSqlSafe, Executor};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use super::{Plan, Rules, TARGET, plan::Change};
 use crate::{
-    backend::{Backend, Driver, Errors, Migrations, Purpose, Tables, protect::Protection},
+    backend::{Conn, Dialect, Purpose, Tables},
     connection::connector::{Connector, close},
     error::{Error, ErrorKind},
     limits::{MIGRATION_RETRY_DELAY, jittered},
@@ -18,25 +17,26 @@ use crate::{
 
 /// Retries a locked table for `timeout`. After an error the caller closes the connection, which
 /// releases the migration lock. If the connection `is_pooled`, each change takes that lock.
-pub(in crate::fence) async fn install<DB: Backend>(
-    connector: &Connector<DB>,
-    conn: &mut DB::Connection,
+pub(in crate::fence) async fn install(
+    connector: &Connector,
+    conn: &mut Conn,
     tables: &Tables,
     rules: &Rules,
     is_pooled: bool,
     timeout: Duration,
 ) -> Result<(), Error> {
-    if Plan::read_via::<DB>(conn, tables, rules, is_pooled).await?.changes.is_empty() {
+    let dialect = tables.dialect;
+    if Plan::read_via(conn, tables, rules, is_pooled).await?.changes.is_empty() {
         return Ok(());
     }
     let deadline = Instant::now() + timeout;
-    let failed = |error| database_error::<DB>("could not update the protected tables", error);
+    let failed = |error| database_error(dialect, "could not update the protected tables", error);
     if !is_pooled {
-        DB::Protocol::lock_migrations(conn, tables).await.map_err(failed)?;
+        dialect.lock_migrations(conn, tables).await.map_err(failed)?;
     }
     let (mut login, unlocked) = (None, is_pooled.then_some((tables, rules)));
     // Read again: another replica may have done the work meanwhile.
-    let plan = Plan::read_via::<DB>(conn, tables, rules, is_pooled).await?;
+    let plan = Plan::read_via(conn, tables, rules, is_pooled).await?;
     if plan.drops_obsolete {
         warn!(
             target: TARGET,
@@ -45,17 +45,17 @@ pub(in crate::fence) async fn install<DB: Backend>(
         );
     }
     for change in plan.changes {
-        let mut result = retry::<DB>(conn, &change, unlocked, deadline).await;
+        let mut result = retry(conn, &change, unlocked, deadline).await;
         // As for fence's tables, the login role does what the role from `after_connect` may not.
-        if DB::Protocol::QUALIFIES_NAMES && result.as_ref().is_err_and(DB::Protocol::is_denied) {
+        if dialect.qualifies_names() && result.as_ref().is_err_and(|it| dialect.is_denied(it)) {
             if login.is_none() {
                 login = connector.connect_plain(Purpose::Setup, timeout).await.ok();
             }
             if let Some(login) = &mut login {
-                result = retry::<DB>(login, &change, unlocked, deadline).await;
+                result = retry(&mut **login, &change, unlocked, deadline).await;
             }
         }
-        let Err(error) = result.map_err(|error| explain::<DB>(&change, error)) else {
+        let Err(error) = result.map_err(|error| explain(dialect, &change, error)) else {
             info!(target: TARGET, change = change.action, "updated a protection");
             continue;
         };
@@ -64,7 +64,7 @@ pub(in crate::fence) async fn install<DB: Backend>(
             continue;
         }
         // SQLite has no migration lock, so another replica may have made this change.
-        let now = Plan::read_via::<DB>(conn, tables, rules, is_pooled).await;
+        let now = Plan::read_via(conn, tables, rules, is_pooled).await;
         if !now.is_ok_and(|now| now.changes.iter().all(|it| it.action != change.action)) {
             return Err(error);
         }
@@ -73,23 +73,24 @@ pub(in crate::fence) async fn install<DB: Backend>(
         close(login).await;
     }
     if !is_pooled {
-        DB::Protocol::unlock_migrations(conn, tables).await.map_err(failed)?;
+        dialect.unlock_migrations(conn, tables).await.map_err(failed)?;
     }
     Ok(())
 }
 
-async fn retry<DB: Backend>(
-    conn: &mut DB::Connection,
+async fn retry(
+    conn: &mut Conn,
     change: &Change,
     unlocked: Option<(&Tables, &Rules)>,
     deadline: Instant,
 ) -> Result<(), sqlx::Error> {
+    let dialect = conn.dialect();
     loop {
         let attempted = Instant::now();
-        let Err(error) = apply::<DB>(conn, change, unlocked).await else { return Ok(()) };
+        let Err(error) = apply(conn, change, unlocked).await else { return Ok(()) };
         // Fails on SQLite if no transaction is open.
-        let _ = DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await;
-        if !DB::Protocol::is_contention(&error) || Instant::now() >= deadline {
+        let _ = conn.execute(dialect.rollback_step()).await;
+        if !dialect.is_contention(&error) || Instant::now() >= deadline {
             return Err(error);
         }
         debug!(target: TARGET, %error, "could not lock a protected table; retrying");
@@ -102,42 +103,43 @@ async fn retry<DB: Backend>(
 }
 
 /// `unlocked`: the change was planned without the migration lock, from these tables and rules.
-async fn apply<DB: Backend>(
-    conn: &mut DB::Connection,
+async fn apply(
+    conn: &mut Conn,
     change: &Change,
     unlocked: Option<(&Tables, &Rules)>,
 ) -> Result<(), sqlx::Error> {
+    let dialect = conn.dialect();
     // The migration lock comes before the table's, because its holder may be indexing that table.
     match unlocked {
-        Some(_) => DB::Protocol::begin_locked_step(conn).await?,
-        None => _ = DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_DDL).await?,
+        Some(_) => dialect.begin_locked_step(conn).await?,
+        None => conn.execute(dialect.begin_ddl()).await?,
     }
-    if let Some(lock) = DB::Protocol::lock_for_ddl(change.table.as_deref()) {
-        DB::Protocol::executor(conn).execute(AssertSqlSafe(lock)).await?;
+    if let Some(lock) = dialect.lock_for_ddl(change.table.as_deref()) {
+        conn.execute(&lock).await?;
     }
     let mut is_needed = true;
     if let Some((tables, rules)) = unlocked {
-        let now = Plan::read::<DB>(conn, tables, rules).boxed().await?;
+        let now = Plan::read(conn, tables, rules).boxed().await?;
         is_needed = now.changes.iter().any(|it| it.sql == change.sql);
     }
     if is_needed {
-        DB::Protocol::executor(conn).execute(AssertSqlSafe(&*change.sql)).await?;
+        conn.execute(&change.sql).await?;
     }
-    DB::Protocol::executor(conn).execute(DB::Protocol::COMMIT_STEP).await.map(drop)
+    conn.execute(dialect.commit_step()).await
 }
 
-fn explain<DB: Backend>(change: &Change, error: sqlx::Error) -> Error {
+fn explain(dialect: Dialect, change: &Change, error: sqlx::Error) -> Error {
     let failed = format!("could not {}", change.action);
-    if error.as_database_error().is_none() || DB::Protocol::is_disconnect(&error) {
+    if error.as_database_error().is_none() || dialect.is_disconnect(&error) {
         return Error::database(failed, error);
     }
-    let reason = if DB::Protocol::is_denied(&error) {
+    let reason = if dialect.is_denied(&error) {
         " because this role lacks a privilege (as the table's owner, build this fence once, or \
          apply the SQL from `protection_sql`)"
-    } else if DB::Protocol::is_contention(&error) {
+    } else if dialect.is_contention(&error) {
         " because another transaction kept the table locked (retry when it has ended)"
     } else {
-        DB::Protocol::ddl_advice(&error).unwrap_or_default()
+        dialect.ddl_advice(&error).unwrap_or_default()
     };
     Error::new(ErrorKind::Schema, failed + reason).because(error)
 }

@@ -1,14 +1,13 @@
 //! Compares the builder's protections with the triggers in the database.
 
 use futures_util::FutureExt;
-use sqlx::Executor;
 use tracing::warn;
 
 use super::{Rules, TARGET};
 use crate::{
     backend::{
-        Backend, Driver, Migrations, Tables,
-        protect::{Installed, Protection, Support, Table, Trigger},
+        Conn, Dialect, Tables,
+        protect::{Installed, Support, Table, Trigger},
     },
     error::{Error, ErrorKind},
     model::{lease::MAX_NAME_BYTES, protect::Rule},
@@ -42,32 +41,34 @@ pub(crate) struct Change {
 impl Plan {
     /// As [`read`](Self::read). If the connection `is_pooled`, a transaction keeps the two messages
     /// of each query on one server session.
-    pub(in crate::fence) async fn read_via<DB: Backend>(
-        conn: &mut DB::Connection,
+    pub(in crate::fence) async fn read_via(
+        conn: &mut Conn,
         tables: &Tables,
         rules: &Rules,
         is_pooled: bool,
     ) -> Result<Self, Error> {
+        let dialect = tables.dialect;
         if !is_pooled {
-            return Self::read::<DB>(conn, tables, rules).boxed().await;
+            return Self::read(conn, tables, rules).boxed().await;
         }
-        let begin = DB::Protocol::executor(conn).execute(DB::Protocol::BEGIN_PINNED);
-        begin.await.map_err(not_read::<DB>)?;
-        let plan = Self::read::<DB>(conn, tables, rules).boxed().await;
-        let ended = DB::Protocol::executor(conn).execute(DB::Protocol::ROLLBACK_STEP).await;
-        plan.and_then(|plan| ended.map(|_| plan).map_err(not_read::<DB>))
+        let begin = conn.execute(dialect.begin_pinned());
+        begin.await.map_err(|it| not_read(dialect, it))?;
+        let plan = Self::read(conn, tables, rules).boxed().await;
+        let ended = conn.execute(dialect.rollback_step()).await;
+        plan.and_then(|plan| ended.map(|_| plan).map_err(|it| not_read(dialect, it)))
     }
 
     /// Fails on every difference that `.migrate()` must not resolve by itself.
-    pub(in crate::fence) async fn read<DB: Backend>(
-        conn: &mut DB::Connection,
+    pub(in crate::fence) async fn read(
+        conn: &mut Conn,
         tables: &Tables,
         rules: &Rules,
     ) -> Result<Self, Error> {
-        let failed = not_read::<DB>;
+        let dialect = tables.dialect;
+        let failed = |it| not_read(dialect, it);
         let mut plan = Self::default();
         if !rules.added.is_empty() {
-            match DB::Protocol::support(conn, tables).await.map_err(failed)? {
+            match dialect.support(conn, tables).await.map_err(failed)? {
                 Support::Ready => {}
                 Support::Missing { name, create } => {
                     plan.push(&create, None, format!("create the missing {name}"), false);
@@ -81,18 +82,18 @@ impl Plan {
         let mut added = Vec::new();
         let mut obsolete = Vec::new();
         for rule in &rules.added {
-            let mut table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
+            let mut table = dialect.describe(conn, rule).await.map_err(failed)?;
             obsolete.extend(plan.take_obsolete(&mut table));
             check_table(rule, &table, tables, &added)?;
-            added.push((rule, DB::Protocol::triggers(tables, rule, &table), table));
+            added.push((rule, dialect.triggers(tables, rule, &table), table));
         }
         let is_wanted = |it: &Installed| added.iter().flat_map(|it| &it.1).any(|ours| it.is(ours));
         let mut removed = Vec::new();
         for rule in &rules.removed {
-            let mut table = DB::Protocol::describe(conn, rule).await.map_err(failed)?;
+            let mut table = dialect.describe(conn, rule).await.map_err(failed)?;
             obsolete.extend(plan.take_obsolete(&mut table));
             check_visible(&table)?;
-            let old = DB::Protocol::triggers(tables, rule, &table);
+            let old = dialect.triggers(tables, rule, &table);
             plan.warnings.extend(stranded(&table, &old));
             let is_removed = |it: &Installed| old.iter().any(|old| it.is(old)) && !is_wanted(it);
             if !table.triggers.iter().any(is_removed)
@@ -114,7 +115,7 @@ impl Plan {
             check_triggers(rule, wanted, &installed)?;
             let missing = || wanted.iter().filter(|ours| !installed.iter().any(|it| it.is(ours)));
             if missing().any(|it| !it.is_optional) {
-                check_new::<DB>(rule, table, wanted, &installed)?;
+                check_new(dialect, rule, table, wanted, &installed)?;
             }
             for Trigger { name, table, create, is_optional, .. } in missing() {
                 let action = format!("create the missing trigger {name} on {table}");
@@ -219,7 +220,8 @@ fn check_table(
 }
 
 /// Checks that stop an install, but not the restart of a service whose triggers exist.
-fn check_new<DB: Backend>(
+fn check_new(
+    dialect: Dialect,
     rule: &Rule,
     table: &Table,
     wanted: &[Trigger],
@@ -236,7 +238,7 @@ fn check_new<DB: Backend>(
              own `.columns`; if that protection is obsolete, {fix}"
         )
     });
-    let name_clash = stranded(table, wanted).filter(|_| !DB::Protocol::NAMES_ARE_PER_TABLE);
+    let name_clash = stranded(table, wanted).filter(|_| !dialect.names_are_per_table());
     let why = conflict.or(name_clash).or(table.ambiguity.clone());
     why.map_or(Ok(()), |why| Err(unprotected(rule, &why)))
 }
@@ -315,6 +317,6 @@ fn unprotected(rule: &Rule, why: &str) -> Error {
     Error::new(ErrorKind::Schema, format!("cannot protect table {table}: {why}"))
 }
 
-fn not_read<DB: Backend>(error: sqlx::Error) -> Error {
-    database_error::<DB>("could not check the protected tables", error)
+fn not_read(dialect: Dialect, error: sqlx::Error) -> Error {
+    database_error(dialect, "could not check the protected tables", error)
 }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::login::{self, Source};
 use crate::{
     backend::{
-        Backend, Driver, Probe, Purpose, markers,
+        Purpose, markers,
         old_sqlx::{OldDatabase, to_own_error},
         probe::is_same_database,
     },
@@ -33,9 +33,9 @@ enum Refusal {
     Unchecked(sqlx::Error),
 }
 
-pub(super) async fn check<DB: Backend, D: OldDatabase>(
+pub(super) async fn check<D: OldDatabase>(
     db: &Fenced<Pool<D>>,
-    sessions: &Sessions<DB>,
+    sessions: &Sessions,
 ) -> Result<(), Error> {
     let Sessions { shared, run, .. } = sessions;
     let refused = |message: &str| run.id.error(ErrorKind::Config, message);
@@ -58,24 +58,23 @@ pub(super) async fn check<DB: Backend, D: OldDatabase>(
             );
             refused(&message).because(error)
         }
-        Refusal::Unchecked(error) => {
-            run.id.named_in(database_error::<DB>("the `Fenced` pool could not be checked", error))
-        }
+        Refusal::Unchecked(error) => run.id.named_in(database_error(
+            shared.dialect(),
+            "the `Fenced` pool could not be checked",
+            error,
+        )),
     })
 }
 
-async fn inspect<DB: Backend, D: OldDatabase>(
-    db: &Fenced<Pool<D>>,
-    sessions: &Sessions<DB>,
-) -> Result<(), Refusal> {
+async fn inspect<D: OldDatabase>(db: &Fenced<Pool<D>>, sessions: &Sessions) -> Result<(), Refusal> {
     let Sessions { shared, run, sql, .. } = sessions;
     let response_timeout = shared.connections.connector.response_timeout;
     let mut conn = connect(db).await?;
     let inspected = async {
-        check_route::<DB, D>(db, &mut conn, sessions).await?;
+        check_route(db, &mut conn, sessions).await?;
         // In a pool's hook, sqlx would hide this error and retry until its timeout. The pool
         // reports a lost lease itself.
-        let attach = markers::attach::<DB::Protocol>(&mut conn, sql, &shared.tables, &run.id);
+        let attach = markers::attach(&mut conn, sql, &shared.tables, &run.id);
         match with_timeout(response_timeout, attach).await? {
             Err(error) if is_denied(&error) => Err(Refusal::Denied(error)),
             attached => Ok(attached.map(drop)?),
@@ -87,16 +86,17 @@ async fn inspect<DB: Backend, D: OldDatabase>(
 }
 
 /// Checks that `conn` has a session of its own, in the fence's database.
-async fn check_route<DB: Backend, D: OldDatabase>(
+async fn check_route<D: OldDatabase>(
     db: &Fenced<Pool<D>>,
     conn: &mut D::Connection,
-    sessions: &Sessions<DB>,
+    sessions: &Sessions,
 ) -> Result<(), Refusal> {
     let connector = &sessions.shared.connections.connector;
+    let dialect = connector.dialect();
     let response_timeout = connector.response_timeout;
-    if DB::Protocol::HAS_POOLERS {
+    if dialect.has_poolers() {
         let mut other = connect(db).await?;
-        let is_shared = DB::Protocol::shares_sessions(conn, &mut other, true);
+        let is_shared = dialect.shares_sessions(conn, &mut other, true);
         let is_shared = with_timeout(response_timeout, is_shared).await??;
         login::close(other).await;
         if is_shared {
@@ -107,12 +107,12 @@ async fn check_route<DB: Backend, D: OldDatabase>(
     let own = connector.retry(|timeout| connector.connect(Purpose::Setup, timeout)).await;
     let mut own = own.map_err(sqlx::Error::from)?;
     let compared = async {
-        if !is_same_database::<DB::Protocol>(&mut own, conn).await? {
+        if !is_same_database(own.conn(), conn).await? {
             return Err(Refusal::OtherDatabase);
         }
         // On a busy pooler, the two connections above can keep their sessions by chance.
-        let notifier = DB::Protocol::client(&mut own);
-        if !D::keeps_session(db.connect_options(), notifier, NOTIFICATION_TIMEOUT).await? {
+
+        if !D::keeps_session(db.connect_options(), own.conn(), NOTIFICATION_TIMEOUT).await? {
             return Err(Refusal::SharedSessions);
         }
         Ok(())

@@ -10,7 +10,7 @@ use tracing::info;
 
 use crate::{
     backend::{
-        Link, Protocol,
+        Link,
         handover::{self, Batch, NewRows, Progress},
     },
     error::{Error, ErrorKind},
@@ -26,8 +26,8 @@ pub(crate) const FAILED: &str = "the schedules of the older format could not be 
 const BATCH: i64 = 1000;
 
 /// Imports the next batch, unless another replica has. The inner error names a missing privilege.
-pub(crate) async fn batch<P: Protocol>(
-    link: &mut Link<'_, P>,
+pub(crate) async fn batch(
+    link: &mut Link<'_>,
     Progress { after_lease, now, .. }: &Progress,
 ) -> sqlx::Result<Result<Progress, Error>> {
     let imported = async {
@@ -35,7 +35,7 @@ pub(crate) async fn batch<P: Protocol>(
         handover::write_batch(link, after_lease, &batch, &convert(&batch, *now)).await
     };
     match imported.await {
-        Err(error) if P::is_denied(&error) => {
+        Err(error) if link.dialect().is_denied(&error) => {
             // A read leaves its transaction open.
             link.roll_back().await;
             let message = format!(

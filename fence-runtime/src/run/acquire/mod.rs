@@ -14,7 +14,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     task::yield_now,
     time::{Instant, timeout},
@@ -23,7 +23,7 @@ use tracing::{debug, trace, warn};
 
 use self::{classify::Refusal, intent::Intent};
 use crate::{
-    backend::Backend,
+    backend::Dialect,
     error::{Error, ErrorKind},
     limits::{RUN_RELEASE_TIMEOUT, jittered},
     model::lease::LeaseName,
@@ -58,39 +58,41 @@ const LOST_ACQUIRE_DELAY: Duration = Duration::from_millis(100);
 /// How often a run plans again because the state changed, before it reports that nothing is due.
 const MOST_PLANS: usize = 200;
 
-pub(crate) async fn acquire<DB: Backend>(
-    shared: &Arc<Shared<DB>>,
-    job: &Prepared,
-) -> Result<Holding, NotStarted> {
-    let mut acquisition = Acquisition::new(shared, job);
-    while !shared.stopping.has_begun() {
-        let floor = acquisition.floor();
-        let delay = match acquisition.try_once(floor).await {
-            Ok(Ok(holding)) => return acquisition.finish(holding).await,
-            Ok(Err(refusal)) => acquisition.after_refusal(refusal, floor).await?,
-            Err(error) => acquisition.after_error(error.of_lease(&job.name), floor)?,
-        };
-        if !delay.is_zero() {
-            let _ = timeout(delay, shared.stopping.begun()).await;
+pub(crate) fn acquire<'a>(
+    shared: &'a Arc<Shared>,
+    job: &'a Prepared,
+) -> BoxFuture<'a, Result<Holding, NotStarted>> {
+    Box::pin(async move {
+        let mut acquisition = Acquisition::new(shared, job);
+        while !shared.stopping.has_begun() {
+            let floor = acquisition.floor();
+            let delay = match acquisition.try_once(floor).await {
+                Ok(Ok(holding)) => return acquisition.finish(holding).await,
+                Ok(Err(refusal)) => acquisition.after_refusal(refusal, floor).await?,
+                Err(error) => acquisition.after_error(error.of_lease(&job.name), floor)?,
+            };
+            if !delay.is_zero() {
+                let _ = timeout(delay, shared.stopping.begun()).await;
+            }
         }
-    }
-    if let Some(takeover) = acquisition.pending_takeover() {
-        takeover.warn_of_shutdown();
-    }
-    // A loop that begins one run after another would otherwise never let go of its thread.
-    yield_now().await;
-    Err(shutting_down(&job.name))
+        if let Some(takeover) = acquisition.pending_takeover() {
+            takeover.warn_of_shutdown();
+        }
+        // A loop that begins one run after another would otherwise never let go of its thread.
+        yield_now().await;
+        Err(shutting_down(&job.name))
+    })
 }
 
 /// The delay before the next try, or why there is none.
 type Retry = Result<Duration, NotStarted>;
 
 /// What a run remembers from one try to the next.
-struct Acquisition<'a, DB: Backend> {
-    shared: &'a Arc<Shared<DB>>,
+struct Acquisition<'a> {
+    shared: &'a Arc<Shared>,
     job: &'a Prepared,
     intent: Intent<'a>,
-    takeover: Option<Takeover<'a, DB>>,
+    takeover: Option<Takeover<'a>>,
     waiting: Waiting,
     /// The completion records that earlier tries have found, and that a plan may not read.
     completions: Vec<Completion>,
@@ -98,8 +100,8 @@ struct Acquisition<'a, DB: Backend> {
     failing_since: Option<Instant>,
 }
 
-impl<'a, DB: Backend> Acquisition<'a, DB> {
-    fn new(shared: &'a Arc<Shared<DB>>, job: &'a Prepared) -> Self {
+impl<'a> Acquisition<'a> {
+    fn new(shared: &'a Arc<Shared>, job: &'a Prepared) -> Self {
         Self {
             shared,
             job,
@@ -132,7 +134,8 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
 
         self.intent.may_hold_lease = true;
         let response = query::send(self.shared, &self.intent, floor).await;
-        self.intent.may_hold_lease = response.as_ref().is_err_and(may_have_acquired::<DB>);
+        self.intent.may_hold_lease =
+            response.as_ref().is_err_and(|it| may_have_acquired(self.shared.dialect(), it));
         Ok(match response? {
             Ok(held) => held.confirm().await.ok_or(Refusal::Outdated(None)),
             Err(refusal) => Err(refusal),
@@ -262,7 +265,8 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
     }
 
     fn after_error(&mut self, error: Error, floor: i64) -> Retry {
-        let is_lost = is_lost_response::<DB>(&error);
+        let dialect = self.shared.dialect();
+        let is_lost = is_lost_response(dialect, &error);
         if is_lost {
             self.intent.floor_of_lost_try.get_or_insert(floor);
         }
@@ -272,7 +276,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
         let left = self.waiting.left().max(left_of_takeover.unwrap_or_default());
         let delay = if is_lost && failing < LOST_ACQUIRE_TIMEOUT {
             LOST_ACQUIRE_DELAY
-        } else if !left.is_zero() && (is_lost || is_unavailable::<DB>(&error)) {
+        } else if !left.is_zero() && (is_lost || is_unavailable(dialect, &error)) {
             WAITING_INTERVAL.min(left)
         } else {
             return Err(RunError::Fence(error));
@@ -284,7 +288,7 @@ impl<'a, DB: Backend> Acquisition<'a, DB> {
         Ok(jittered(delay))
     }
 
-    fn pending_takeover(&mut self) -> Option<&mut Takeover<'a, DB>> {
+    fn pending_takeover(&mut self) -> Option<&mut Takeover<'a>> {
         self.takeover.as_mut().filter(|takeover| takeover.is_pending())
     }
 
@@ -303,14 +307,14 @@ fn done(lease: &LeaseName, Completion { key, token, done_at }: Completion) -> Do
 
 /// Whether an acquire that has failed may have taken its leases, or may still take them. They must
 /// then be released, or they stay idle until they expire.
-fn may_have_acquired<DB: Backend>(error: &Error) -> bool {
-    !is_unavailable::<DB>(error) && !is_closed(error)
+fn may_have_acquired(dialect: Dialect, error: &Error) -> bool {
+    !is_unavailable(dialect, error) && !is_closed(error)
 }
 
 /// Nothing was acquired, and the holder is unknown: others had the file or the row locked for the
 /// whole time, or no connection was free.
-fn is_unavailable<DB: Backend>(error: &Error) -> bool {
-    is_contention::<DB>(error) || matches!(error.as_sqlx(), Some(sqlx::Error::PoolTimedOut))
+fn is_unavailable(dialect: Dialect, error: &Error) -> bool {
+    is_contention(dialect, error) || matches!(error.as_sqlx(), Some(sqlx::Error::PoolTimedOut))
 }
 
 /// The service has closed the pool: no query was sent.

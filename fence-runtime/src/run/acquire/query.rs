@@ -8,7 +8,7 @@ use super::{
     won::Acquired,
 };
 use crate::{
-    backend::{Backend, Claim, Link, blockers, generations, leases},
+    backend::{Claim, Link, blockers, generations, leases},
     error::Error,
     keeper::Keeper,
     limits::LONGEST_NOTE,
@@ -34,8 +34,8 @@ struct Query {
     keeper: Keeper,
 }
 
-pub(super) async fn send<DB: Backend>(
-    shared: &Shared<DB>,
+pub(super) async fn send(
+    shared: &Shared,
     intent: &Intent<'_>,
     floor: i64,
 ) -> Result<Response, Error> {
@@ -53,11 +53,11 @@ pub(super) async fn send<DB: Backend>(
         holder: shared.holder.clone(),
         keeper: shared.keeper.clone(),
     });
-    shared.run_query_once(FAILED, query, |link, query| Box::pin(query.run::<DB>(link))).await
+    shared.run_query_once(FAILED, query, |link, query| Box::pin(query.run(link))).await
 }
 
 impl Query {
-    async fn run<DB: Backend>(&self, link: &mut Link<'_, DB::Protocol>) -> sqlx::Result<Response> {
+    async fn run(&self, link: &mut Link<'_>) -> sqlx::Result<Response> {
         let Self { job, claim, floor, holder, pause_of, .. } = self;
         let follows_lost_try = self.follows_lost_try;
         let sent = Sent { floor: *floor, follows_lost_try, ..Sent::now(job, claim) };
@@ -66,11 +66,11 @@ impl Query {
         let acquire = leases::acquire(link, claim, *floor, &job.settings, holder, pause_of, checks);
         let response = match acquire.await {
             Ok(response) => response,
-            Err(error) => return self.explain_error::<DB>(link, &sent, error).await.map(Err),
+            Err(error) => return self.explain_error(link, &sent, error).await.map(Err),
         };
         let classified = match response {
             Ok(Some(response)) => classify(&sent, response),
-            Ok(None) => Err(self.explain_missing_row::<DB>(link).await?),
+            Ok(None) => Err(self.explain_missing_row(link).await?),
             Err(reason) => Err(Refusal::Paused(excerpt(reason, LONGEST_NOTE))),
         };
         match classified {
@@ -89,9 +89,9 @@ impl Query {
         }
     }
 
-    async fn explain_error<DB: Backend>(
+    async fn explain_error(
         &self,
-        link: &mut Link<'_, DB::Protocol>,
+        link: &mut Link<'_>,
         sent: &Sent<'_>,
         error: sqlx::Error,
     ) -> sqlx::Result<Refusal> {
@@ -108,10 +108,7 @@ impl Query {
         Ok(Refusal::Held { contended, sent: sent.at, may_be_stalled: false })
     }
 
-    async fn explain_missing_row<DB: Backend>(
-        &self,
-        link: &mut Link<'_, DB::Protocol>,
-    ) -> sqlx::Result<Refusal> {
+    async fn explain_missing_row(&self, link: &mut Link<'_>) -> sqlx::Result<Refusal> {
         if let Some(generation) = self.job.settings.generation {
             let recorded = generations::read(link, &self.claim.name).await?;
             if recorded.is_none_or(|recorded| recorded.generation != generation) {

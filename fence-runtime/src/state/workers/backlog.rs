@@ -9,8 +9,8 @@ use std::{
 use super::Scope;
 use crate::{
     backend::{
-        Backend, Identity, Tables,
-        distribution::{CommitId, Digest, Distribution, PendingCommits, Topology, Worker},
+        Identity, Tables,
+        distribution::{CommitId, Digest, PendingCommits, Topology, Worker},
     },
     connection::pool::Connections,
     limits::LONGEST_NOTE,
@@ -26,8 +26,8 @@ pub(super) type Backlog = Result<HashMap<String, String>, String>;
 /// The IDs of prepared transactions on one worker, or why they are unknown.
 type Prepared = Result<Vec<String>, String>;
 
-pub(crate) struct Workers<DB: Backend> {
-    connections: Arc<Connections<DB>>,
+pub(crate) struct Workers {
+    connections: Arc<Connections>,
     tables: Arc<Tables>,
     pub(super) timeout: Duration,
     of_all: SharedPoll<Backlog>,
@@ -68,10 +68,10 @@ impl<T: Clone> SharedPoll<T> {
     }
 }
 
-impl<DB: Backend> Workers<DB> {
+impl Workers {
     /// `None` unless the database is distributed.
     pub(crate) fn new(
-        connections: &Arc<Connections<DB>>,
+        connections: &Arc<Connections>,
         tables: &Arc<Tables>,
         response_timeout: Duration,
     ) -> Option<Arc<Self>> {
@@ -94,7 +94,7 @@ impl<DB: Backend> Workers<DB> {
 
     async fn backlog_of_all(&self) -> Backlog {
         let workers = run_query(&self.connections, &self.tables, NOT_READ, (), |link, ()| {
-            Box::pin(DB::Protocol::workers_with_commits(link))
+            Box::pin(link.dialect().workers_with_commits(link))
         });
         let workers = workers.await.map_err(|error| error.to_string())?;
         for (worker, known) in self.known().iter_mut() {
@@ -125,7 +125,7 @@ impl<DB: Backend> Workers<DB> {
             &self.tables,
             NOT_READ,
             (id, commit),
-            |link, (id, commit)| Box::pin(DB::Protocol::worker_commits(link, id, commit)),
+            |link, (id, commit)| Box::pin(link.dialect().worker_commits(link, id, commit)),
         );
         let records = records.await.map_err(|error| error.to_string())?;
         let read_at = Instant::now();
@@ -161,7 +161,7 @@ impl<DB: Backend> Workers<DB> {
             None => {
                 let found =
                     run_query(&self.connections, &self.tables, "", worker.clone(), |link, it| {
-                        Box::pin(DB::Protocol::probe_key(link, it))
+                        Box::pin(link.dialect().probe_key(link, it))
                     });
                 found.await.ok()??
             }
@@ -169,7 +169,7 @@ impl<DB: Backend> Workers<DB> {
         let args = (worker.clone(), key);
         let prepared =
             run_query(&self.connections, &self.tables, "", args, |link, (worker, key)| {
-                Box::pin(DB::Protocol::probe(link, worker, *key))
+                Box::pin(link.dialect().probe(link, worker, *key))
             });
         let prepared = prepared.await.ok()??;
         self.known().get_mut(worker)?.probe_key = Some(key);
@@ -180,7 +180,7 @@ impl<DB: Backend> Workers<DB> {
         let failed = "the query failed";
         let found =
             run_query(&self.connections, &self.tables, failed, worker.clone(), |link, worker| {
-                Box::pin(DB::Protocol::pending_commits(link, worker))
+                Box::pin(link.dialect().pending_commits(link, worker))
             });
         let cause = match found.await {
             Ok(PendingCommits::Listed(commits)) => return Ok(commits),

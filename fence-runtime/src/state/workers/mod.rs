@@ -28,7 +28,7 @@ pub(crate) use self::{
 };
 use super::{active_run::Run, shared::Shared};
 use crate::{
-    backend::{Backend, Identity, Outcome},
+    backend::{Identity, Outcome},
     error::Error,
     limits::jittered,
     model::lease::OnLost,
@@ -63,7 +63,7 @@ impl fmt::Display for WorkersBehind {
 
 impl std::error::Error for WorkersBehind {}
 
-impl<DB: Backend> Shared<DB> {
+impl Shared {
     /// Precedes a run. `failed` is the start of the error message.
     pub(crate) async fn await_workers(&self, id: &Identity, failed: &str) -> Result<(), Error> {
         let Some(workers) = &self.workers else { return Ok(()) };
@@ -126,7 +126,7 @@ impl<DB: Backend> Shared<DB> {
     }
 }
 
-impl<DB: Backend> Workers<DB> {
+impl Workers {
     /// Boxed, so that the futures of jobs on other databases do not grow.
     fn wait<'a>(
         self: &'a Arc<Self>,

@@ -3,11 +3,9 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, Either, select};
-use sqlx::Postgres;
 
 use crate::{
     backend::{End, new_tx_id, on_driver},
-    compiled,
     connection::{
         budget::{Access, Budget, IdleTimeout, Permit, Size},
         timeout::with_timeout,
@@ -45,16 +43,16 @@ impl<D: Driver> Drop for Lent<D> {
 /// The operations that a fenced transaction and a read have in common.
 #[derive(Clone)]
 pub(crate) struct Channel {
-    pub(super) shared: Arc<Shared<Postgres>>,
+    pub(super) shared: Arc<Shared>,
     pub(super) run: Arc<Run>,
     /// The transaction's ID.
     pub(super) tx_id: String,
     timeout: Duration,
-    watch: Arc<Watch<Postgres>>,
+    watch: Arc<Watch>,
 }
 
 impl Channel {
-    pub(super) fn new(shared: &Arc<Shared<Postgres>>, run: &Arc<Run>) -> Self {
+    pub(super) fn new(shared: &Arc<Shared>, run: &Arc<Run>) -> Self {
         let timeout = shared.connections.connector.response_timeout;
         let tx_id = new_tx_id();
         let watch = Watch::new(shared, on_driver::session(&tx_id), run.lease.settings.ttl);
@@ -109,7 +107,7 @@ impl Channel {
     /// Awaits the job's closure. fence cannot interrupt the driver's statements, so the run loses
     /// its lease if the transaction disappears from the server.
     pub(crate) async fn watch<T>(&self, closure: impl Future<Output = T>) -> T {
-        match select(pin!(closure), compiled::silence(self.watch.clone(), None)).await {
+        match select(pin!(closure), self.watch.clone().silence(None)).await {
             Either::Left((result, _)) => result,
             Either::Right(((), closure)) => {
                 self.run.lease.lose(Loss::Silent);

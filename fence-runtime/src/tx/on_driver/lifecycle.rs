@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use sqlx::Postgres;
 use tokio::{runtime::Handle, time::Instant};
 
 use super::{
@@ -15,7 +14,9 @@ use super::{
     early_commit::InspectOnDrop,
 };
 use crate::{
-    backend::{End, LeaseAfter, List, NESTED, Opening, Outcome, distribution::CommitId, on_driver},
+    backend::{
+        Dialect, End, LeaseAfter, List, NESTED, Opening, Outcome, distribution::CommitId, on_driver,
+    },
     connection::{budget::Access, timeout::ToTheEnd},
     driver::Driver,
     error::Error,
@@ -44,9 +45,13 @@ pub(crate) struct Lifecycle {
 }
 
 impl Lifecycle {
+    fn dialect(&self) -> Dialect {
+        self.channel.shared.dialect()
+    }
+
     #[inline(never)]
     pub(crate) fn start(
-        shared: &Arc<Shared<Postgres>>,
+        shared: &Arc<Shared>,
         mut ticket: Ticket,
         options: TxOptions,
     ) -> BoxFuture<'_, Result<Self, Error>> {
@@ -62,7 +67,7 @@ impl Lifecycle {
     pub(crate) async fn lend<D: Driver>(&self, pool: &Fenced<D>) -> Result<Lent<D>, Error> {
         let idle_timeout = self.channel.idle_timeout(self.opening.idle_limit);
         let lent = self.channel.lend(pool, Access::Transaction, idle_timeout).await;
-        lent.map_err(|error| admission::not_opened::<Postgres>(&self.channel.run.id, error))
+        lent.map_err(|error| admission::not_opened(self.dialect(), &self.channel.run.id, error))
     }
 
     pub(crate) async fn begin<'t, D: Driver>(
@@ -174,7 +179,7 @@ impl Lifecycle {
         } else {
             end = self.check_rollback(end).await;
         }
-        let hint = disconnect_hint::<Postgres>(idle, end.error.as_ref());
+        let hint = disconnect_hint(self.dialect(), idle, end.error.as_ref());
         let ended_as = end.outcome;
         let scope = self.scope();
         let result = outcome::of_commit(&mut self.ticket, end, &lease, &hint);
@@ -209,7 +214,8 @@ impl Commit {
         mut lease: LeaseAfter,
     ) -> Self {
         let id = &lifecycle.channel.run.id;
-        lifecycle.updates = follow_up::take::<Postgres>(&mut lease, id, &lifecycle.opening);
+        lifecycle.updates =
+            follow_up::take(lifecycle.dialect(), &mut lease, id, &lifecycle.opening);
         let end = End::rolled_back().in_place_of_commit("it was dropped before its commit", None);
         let mut commit = Self { lifecycle: None, lease, end, runtime: Handle::current() };
         let lifecycle = commit.lifecycle.insert(lifecycle);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use sqlx::Postgres;
 
 use super::{DriverRead, channel::Channel};
 #[cfg(feature = "testing")]
@@ -26,7 +25,7 @@ const SNAPSHOT: TxOptions =
     TxOptions::new().isolation(Isolation::RepeatableRead).idle_limit(READ_IDLE_TIMEOUT);
 
 pub(crate) async fn read<D: Driver, T, E: From<Error>>(
-    shared: &Arc<Shared<Postgres>>,
+    shared: &Arc<Shared>,
     run: &Arc<Run>,
     pool: &Fenced<D>,
     body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
@@ -39,7 +38,7 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
     let opening = SNAPSHOT.opening(run.lease.settings.ttl, shared.isolation, false);
     let sql = on_driver::begin_read(&shared.tables, &settings, &run.id, &channel.tx_id, &opening);
     let not_opened =
-        |error: sqlx::Error| run.id.named_in(database_error::<Postgres>(NOT_OPENED, error));
+        |error: sqlx::Error| run.id.named_in(database_error(shared.dialect(), NOT_OPENED, error));
 
     let mut lent = channel.lend(pool, Access::Read, None).await.map_err(not_opened)?;
     let open = channel.begin(&mut lent, sql).await.map_err(not_opened)?;
@@ -65,9 +64,6 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
 
 /// Boxed, so that the user's crate does not compile its queries.
 #[inline(never)]
-fn await_workers<'a>(
-    shared: &'a Shared<Postgres>,
-    run: &'a Run,
-) -> BoxFuture<'a, Result<(), Error>> {
+fn await_workers<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(shared.await_earlier_commits(run, NOT_OPENED))
 }

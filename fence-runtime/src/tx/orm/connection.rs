@@ -1,6 +1,6 @@
 //! The handles that implement SeaORM's traits.
 
-use std::{fmt, sync::Arc};
+use std::{any::Any, fmt, marker::PhantomData, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, future::BoxFuture, stream::BoxStream};
@@ -19,7 +19,7 @@ use super::{
     query,
 };
 use crate::{
-    backend::{Backend, Driver, Isolation},
+    backend::{Backend, Driver, Isolation, ONE_DATABASE},
     connection::pool::Connection,
     tx::{screen::Screen, silence::Watch},
 };
@@ -31,7 +31,8 @@ use crate::{
 /// Concurrent queries run one after the other. A query fails while a stream or a nested
 /// [`OrmTransaction`] is open.
 pub struct OrmConnection<DB: Backend> {
-    lender: Arc<Lender<DB>>,
+    lender: Arc<Lender>,
+    database: PhantomData<fn() -> DB>,
 }
 
 /// A savepoint, from [`TransactionTrait::begin`]. Dropping it undoes its writes. Those that it
@@ -42,30 +43,46 @@ pub struct OrmConnection<DB: Backend> {
 /// holds if it runs another statement, such as a terminal write, while this one is open.
 #[must_use = "a nested transaction that is dropped writes nothing: `commit` it"]
 pub struct OrmTransaction<DB: OrmBackend> {
-    lender: Arc<Lender<DB>>,
+    lender: Arc<Lender>,
+    database: PhantomData<fn() -> DB>,
     id: u64,
 }
 
 impl<DB: Backend> OrmConnection<DB> {
     pub(in crate::tx) fn new(
-        conn: Connection<DB>,
-        watch: Arc<Watch<DB>>,
+        conn: Connection,
+        watch: Arc<Watch>,
         screen: Screen,
         access: Access,
     ) -> Self {
-        Self { lender: Arc::new(Lender::new(conn, watch, screen, access)) }
-    }
-
-    pub(in crate::tx) fn close(self) -> (Option<Connection<DB>>, Option<&'static str>) {
-        self.lender.close()
-    }
-
-    pub(in crate::tx) fn last_used(&self) -> Instant {
-        self.lender.last_used()
+        Self { lender: Arc::new(Lender::new(conn, watch, screen, access)), database: PhantomData }
     }
 
     fn level(&self) -> Level {
         None
+    }
+}
+
+/// An [`OrmConnection`], as the transaction that has lent its connection keeps it.
+pub(in crate::tx) trait LentToOrm: Any + Send + Sync {
+    /// Takes the connection back, with the reason if its state is unknown.
+    fn close(&self) -> (Option<Connection>, Option<&'static str>);
+    fn last_used(&self) -> Instant;
+}
+
+impl dyn LentToOrm {
+    pub(in crate::tx) fn typed<DB: Backend>(&self) -> &OrmConnection<DB> {
+        (self as &dyn Any).downcast_ref().expect(ONE_DATABASE)
+    }
+}
+
+impl<DB: Backend> LentToOrm for OrmConnection<DB> {
+    fn close(&self) -> (Option<Connection>, Option<&'static str>) {
+        self.lender.close()
+    }
+
+    fn last_used(&self) -> Instant {
+        self.lender.last_used()
     }
 }
 
@@ -78,11 +95,11 @@ impl<DB: OrmBackend> OrmTransaction<DB> {
 #[async_trait]
 impl<DB: OrmBackend> TransactionSession for OrmTransaction<DB> {
     async fn commit(self) -> Result<(), DbErr> {
-        self.lender.control(self.level(), Control::Commit).await.map(drop)
+        self.lender.control::<DB>(self.level(), Control::Commit).await.map(drop)
     }
 
     async fn rollback(self) -> Result<(), DbErr> {
-        self.lender.control(self.level(), Control::Rollback).await.map(drop)
+        self.lender.control::<DB>(self.level(), Control::Rollback).await.map(drop)
     }
 }
 
@@ -95,7 +112,7 @@ impl<DB: OrmBackend> Drop for OrmTransaction<DB> {
 /// A savepoint cannot change its transaction, and to ignore the options would be unsafe.
 fn check_options<DB: OrmBackend>(access: Access, options: TransactionOptions) -> Result<(), DbErr> {
     let is_stricter = match options.isolation_level {
-        _ if DB::Protocol::ONE_WRITER => false,
+        _ if DB::Driver::DIALECT.has_one_writer() => false,
         Some(IsolationLevel::Serializable) => access.isolation != Isolation::Serializable,
         Some(IsolationLevel::RepeatableRead) => access.isolation == Isolation::ReadCommitted,
         _ => false,
@@ -124,7 +141,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(&statement.sql).map_err(exec_error)?;
                 let query = query::<DB>(statement).map_err(exec_error)?;
                 let result = self.lender.run(self.level(), exec_error, |mut conn| async move {
-                    DB::Protocol::executor(&mut conn).execute(query).await
+                    DB::Driver::executor(conn.typed::<DB>()).execute(query).await
                 });
                 result.await.map(DB::orm_result)
             }
@@ -133,7 +150,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(sql).map_err(exec_error)?;
                 let sql = AssertSqlSafe(sql.to_owned());
                 let result = self.lender.run(self.level(), exec_error, |mut conn| async move {
-                    DB::Protocol::executor(&mut conn).execute(sql).await
+                    DB::Driver::executor(conn.typed::<DB>()).execute(sql).await
                 });
                 result.await.map(DB::orm_result)
             }
@@ -145,7 +162,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(&statement.sql).map_err(query_error)?;
                 let query = query::<DB>(statement).map_err(query_error)?;
                 let row = self.lender.run(self.level(), query_error, |mut conn| async move {
-                    DB::Protocol::executor(&mut conn).fetch_optional(query).await
+                    DB::Driver::executor(conn.typed::<DB>()).fetch_optional(query).await
                 });
                 Ok(row.await?.map(DB::orm_row))
             }
@@ -154,7 +171,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(&statement.sql).map_err(query_error)?;
                 let query = query::<DB>(statement).map_err(query_error)?;
                 let rows = self.lender.run(self.level(), query_error, |mut conn| async move {
-                    DB::Protocol::executor(&mut conn).fetch_all(query).await
+                    DB::Driver::executor(conn.typed::<DB>()).fetch_all(query).await
                 });
                 Ok(rows.await?.into_iter().map(DB::orm_row).collect())
             }
@@ -179,7 +196,7 @@ macro_rules! implement_traits {
                     let query = query::<DB>(statement).map_err(query_error)?;
                     let rows = self.lender.stream(self.level(), |mut conn| {
                         Box::pin(async_stream::stream! {
-                            let mut rows = DB::Protocol::executor(&mut conn).fetch(query);
+                            let mut rows = DB::Driver::executor(conn.typed::<DB>()).fetch(query);
                             while let Some(row) = rows.next().await {
                                 yield row.map(DB::orm_row);
                             }
@@ -213,8 +230,8 @@ macro_rules! implement_traits {
                 options: TransactionOptions,
             ) -> Result<Self::Transaction, DbErr> {
                 check_options::<DB>(self.lender.access, options)?;
-                let id = self.lender.control(self.level(), Control::Begin).await?;
-                Ok(OrmTransaction { lender: self.lender.clone(), id })
+                let id = self.lender.control::<DB>(self.level(), Control::Begin).await?;
+                Ok(OrmTransaction { lender: self.lender.clone(), id, database: PhantomData })
             }
 
             async fn transaction<F, T, E>(&self, body: F) -> Result<T, TransactionError<E>>

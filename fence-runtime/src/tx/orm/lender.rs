@@ -7,10 +7,7 @@
 //! compiler cannot prove that a job with a SeaORM stream is `Send`. A nested transaction can
 //! therefore outlive its turn, and [`Lender::close`] takes the connection from it.
 
-use std::{
-    ops::{Deref, DerefMut},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::{FutureExt, StreamExt, stream, stream::BoxStream};
 use sea_orm::DbErr;
@@ -36,18 +33,18 @@ const UNSETTLED: &str = "a nested SeaORM transaction failed or was cancelled";
 /// Identifies a savepoint. `None` is the transaction itself.
 pub(super) type Level = Option<u64>;
 
-pub(super) struct Lender<DB: Backend> {
+pub(super) struct Lender {
     turn: tokio::sync::Mutex<()>,
-    state: Mutex<State<DB>>,
-    watch: Arc<Watch<DB>>,
+    state: Mutex<State>,
+    watch: Arc<Watch>,
     runtime: Handle,
     pub(super) screen: Screen,
     pub(super) access: Access,
 }
 
-struct State<DB: Backend> {
+struct State {
     /// `None` while it is lent, and after `close`.
-    conn: Option<Connection<DB>>,
+    conn: Option<Connection>,
     /// The latest statement.
     running: Option<Arc<dyn Cancel>>,
     used: Instant,
@@ -62,10 +59,10 @@ struct State<DB: Backend> {
 }
 
 /// The connection, until this value is dropped.
-pub(super) struct Loan<DB: Backend> {
-    lender: Arc<Lender<DB>>,
+pub(super) struct Loan {
+    lender: Arc<Lender>,
     /// `None` only while the value is being dropped.
-    conn: Option<Connection<DB>>,
+    conn: Option<Connection>,
 }
 
 /// What to do with the innermost savepoint.
@@ -76,13 +73,8 @@ pub(super) enum Control {
     Rollback,
 }
 
-impl<DB: Backend> Lender<DB> {
-    pub(super) fn new(
-        conn: Connection<DB>,
-        watch: Arc<Watch<DB>>,
-        screen: Screen,
-        access: Access,
-    ) -> Self {
+impl Lender {
+    pub(super) fn new(conn: Connection, watch: Arc<Watch>, screen: Screen, access: Access) -> Self {
         let runtime = conn.runtime().clone();
         let state = State {
             conn: Some(conn),
@@ -108,7 +100,7 @@ impl<DB: Backend> Lender<DB> {
     pub(super) async fn stream<T: Send + 'static>(
         self: &Arc<Self>,
         level: Level,
-        send: impl FnOnce(Loan<DB>) -> BoxStream<'static, sqlx::Result<T>> + Send + 'static,
+        send: impl FnOnce(Loan) -> BoxStream<'static, sqlx::Result<T>> + Send + 'static,
     ) -> Result<Running<T>, DbErr> {
         let lender = self.clone();
         self.in_turn(async move { lender.start(level, query_error, send) }).await
@@ -119,7 +111,7 @@ impl<DB: Backend> Lender<DB> {
         self: &Arc<Self>,
         level: Level,
         error: fn(sqlx::Error) -> DbErr,
-        send: impl FnOnce(Loan<DB>) -> F + Send + 'static,
+        send: impl FnOnce(Loan) -> F + Send + 'static,
     ) -> Result<T, DbErr>
     where
         F: Future<Output = sqlx::Result<T>> + Send + 'static,
@@ -153,7 +145,7 @@ impl<DB: Backend> Lender<DB> {
     }
 
     /// Returns the ID of the latest savepoint.
-    pub(super) async fn control(
+    pub(super) async fn control<DB: Backend>(
         self: &Arc<Self>,
         level: Level,
         control: Control,
@@ -161,9 +153,9 @@ impl<DB: Backend> Lender<DB> {
         let controlled = self.run(level, exec_error, move |mut conn| async move {
             conn.lender.state().unsettled += 1;
             match control {
-                Control::Begin => hidden_sqlx::begin::<DB::Connection>(&mut conn, None).await?,
-                Control::Commit => hidden_sqlx::commit::<DB::Connection>(&mut conn).await?,
-                Control::Rollback => hidden_sqlx::rollback::<DB::Connection>(&mut conn).await?,
+                Control::Begin => hidden_sqlx::begin(conn.typed::<DB>(), None).await?,
+                Control::Commit => hidden_sqlx::commit(conn.typed::<DB>()).await?,
+                Control::Rollback => hidden_sqlx::rollback(conn.typed::<DB>()).await?,
             }
             Ok(conn.lender.state().settle(control, level))
         });
@@ -175,7 +167,7 @@ impl<DB: Backend> Lender<DB> {
         self: &Arc<Self>,
         level: Level,
         error: fn(sqlx::Error) -> DbErr,
-        send: impl FnOnce(Loan<DB>) -> BoxStream<'static, sqlx::Result<T>>,
+        send: impl FnOnce(Loan) -> BoxStream<'static, sqlx::Result<T>>,
     ) -> Result<Running<T>, DbErr> {
         let mut state = self.state();
         if state.is_closed {
@@ -216,7 +208,7 @@ impl<DB: Backend> Lender<DB> {
     }
 
     /// Returns the connection, and why its transaction can only be rolled back.
-    pub(super) fn close(&self) -> (Option<Connection<DB>>, Option<&'static str>) {
+    pub(super) fn close(&self) -> (Option<Connection>, Option<&'static str>) {
         let mut state = self.state();
         state.is_closed = true;
         let running = state.running.take();
@@ -233,12 +225,12 @@ impl<DB: Backend> Lender<DB> {
         (state.conn.take(), broken)
     }
 
-    fn state(&self) -> MutexGuard<'_, State<DB>> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<DB: Backend> State<DB> {
+impl State {
     /// Notes the success of a statement that has begun a savepoint in `level`, or ended that level.
     fn settle(&mut self, control: Control, level: Level) -> u64 {
         // If a level around it was dropped meanwhile, the count of rollbacks is unknown.
@@ -257,26 +249,22 @@ impl<DB: Backend> State<DB> {
     fn roll_back_dropped(&mut self) {
         let Some(conn) = self.conn.as_mut().filter(|_| self.unsettled == 0) else { return };
         for _ in 0..std::mem::take(&mut self.dropped) {
-            hidden_sqlx::start_rollback::<DB::Connection>(conn);
+            conn.conn().start_rollback();
         }
     }
 }
 
-impl<DB: Backend> Deref for Loan<DB> {
-    type Target = DB::Connection;
-
-    fn deref(&self) -> &DB::Connection {
-        self.conn.as_ref().expect("a loan has the connection until it is dropped")
+impl Loan {
+    pub(super) fn typed<DB: Backend>(&mut self) -> &mut DB::Connection {
+        self.conn
+            .as_mut()
+            .expect("a loan has its connection until it is dropped")
+            .conn()
+            .typed::<DB::Driver>()
     }
 }
 
-impl<DB: Backend> DerefMut for Loan<DB> {
-    fn deref_mut(&mut self) -> &mut DB::Connection {
-        self.conn.as_mut().expect("a loan has the connection until it is dropped")
-    }
-}
-
-impl<DB: Backend> Drop for Loan<DB> {
+impl Drop for Loan {
     fn drop(&mut self) {
         let mut state = self.lender.state();
         (state.conn, state.used) = (self.conn.take(), Instant::now());

@@ -6,12 +6,13 @@ use sea_orm::{DbBackend, ExecResult, QueryResult, Statement, sea_query::Values};
 use sea_query_sqlx::SqlxValues;
 use sqlx::{AssertSqlSafe, IntoArguments, query::Query};
 
+pub(super) use self::connection::LentToOrm;
 pub use self::{
     connection::{OrmConnection, OrmTransaction},
     write::OrmWrite,
 };
 use crate::{
-    backend::{Backend, Driver, Isolation, statement::Dialect},
+    backend::{Backend, Driver, Isolation, statement::Syntax},
     tx::{fenced::FencedTx, read::ReadTx},
 };
 
@@ -66,7 +67,7 @@ impl<DB: OrmBackend, L> FencedTx<'_, DB, L> {
     #[doc = page!("api/FencedTx.orm")]
     pub fn orm(&mut self) -> &OrmConnection<DB> {
         let isolation = self.inner.opening.isolation;
-        self.inner.used().orm(Access { isolation, is_read_only: false })
+        self.inner.used().orm::<DB>(Access { isolation, is_read_only: false })
     }
 }
 
@@ -74,15 +75,15 @@ impl<DB: OrmBackend> ReadTx<'_, DB> {
     /// A [SeaORM](FencedTx::orm) connection that runs queries in this read. Needs the feature
     /// `sea-orm`.
     pub fn orm(&mut self) -> &OrmConnection<DB> {
-        self.tx.orm(Access { isolation: Isolation::RepeatableRead, is_read_only: true })
+        self.tx.orm::<DB>(Access { isolation: Isolation::RepeatableRead, is_read_only: true })
     }
 }
 
 fn backend<DB: Backend>() -> DbBackend {
-    match DB::Protocol::DIALECT {
-        Dialect::Postgres => DbBackend::Postgres,
-        Dialect::MySql => DbBackend::MySql,
-        Dialect::Sqlite => DbBackend::Sqlite,
+    match DB::Driver::SYNTAX {
+        Syntax::Postgres => DbBackend::Postgres,
+        Syntax::MySql => DbBackend::MySql,
+        Syntax::Sqlite => DbBackend::Sqlite,
     }
 }
 

@@ -1,8 +1,5 @@
 //! Sets a database's clock to a date and time in UTC. The clock stands still in between.
 
-#[path = "../../simulation/clock.rs"]
-mod settable;
-
 use std::sync::atomic::Ordering::SeqCst;
 
 use fence_runtime::Fence;
@@ -10,9 +7,9 @@ use fence_tests::parked::HOUR;
 use jiff::{civil::DateTime, tz::TimeZone};
 use sqlx::Pool;
 
-use self::settable::Now;
-pub(super) use self::settable::Settable;
 use super::{EFFECTS, YEAR};
+use crate::settable_clock::Now;
+pub(super) use crate::settable_clock::Settable;
 
 pub(super) struct Clock<D: Settable> {
     now: Now,

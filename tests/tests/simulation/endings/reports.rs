@@ -120,7 +120,7 @@ async fn the_hook_sees_each_end_once<D: Settable>(db: D) {
 async fn after_both<D: Settable>(
     service: &Service<D>,
     time: Duration,
-    [a, b]: [&mut Stepped<'_, D::Db>; 2],
+    [a, b]: [&mut Stepped<'_>; 2],
 ) {
     service.wait(time).await;
     within("the replicas work", async { tokio::join!(a.step(), b.step()) }).await;

@@ -76,7 +76,7 @@ fn start<D: Settable>(
     service: &Service<D>,
     deployed: &Arc<Mutex<Deployed>>,
     bills: &Bills,
-) -> Stepped<'static, D::Db> {
+) -> Stepped<'static> {
     let (deployed, bills) = (deployed.clone(), bills.clone());
     let list = move || {
         let it = *deployed.lock().unwrap();

@@ -42,11 +42,7 @@ async fn renamed_and_edited<D: Settable>(db: D) -> Service<D> {
     service
 }
 
-async fn work_hourly<D: Settable>(
-    service: &Service<D>,
-    hours: u32,
-    replicas: &mut [Stepped<'_, D::Db>],
-) {
+async fn work_hourly<D: Settable>(service: &Service<D>, hours: u32, replicas: &mut [Stepped<'_>]) {
     for _ in 0..hours {
         service.wait(HOUR).await;
         for replica in &mut *replicas {

@@ -180,7 +180,7 @@ impl<D: Settable> Service<D> {
         (retry_at / 1_000_000 - self.now()).max(0)
     }
 
-    async fn fail_for(&self, replica: &mut Stepped<'_, D::Db>, minutes: i64) {
+    async fn fail_for(&self, replica: &mut Stepped<'_>, minutes: i64) {
         let end = self.now() + minutes * 60;
         loop {
             let delay = self.until_retry().await;
@@ -195,7 +195,7 @@ impl<D: Settable> Service<D> {
     }
 
     /// The script runs every ten minutes, so the job needs a longer backoff.
-    async fn retry_all_for(&self, replica: &mut Stepped<'_, D::Db>, minutes: i64) {
+    async fn retry_all_for(&self, replica: &mut Stepped<'_>, minutes: i64) {
         for _ in 0..minutes / 10 {
             self.pass(600).await;
             let all = Selector::all().with_failing();
@@ -243,21 +243,21 @@ impl<D: Settable> Service<D> {
         job.work(case.work.clone())
     }
 
-    fn replica<'a>(&'a self, case: &'a Case) -> Stepped<'a, D::Db> {
+    fn replica<'a>(&'a self, case: &'a Case) -> Stepped<'a> {
         let scheduler = self.fence.scheduler().poll_interval(Duration::from_millis(200));
         let job = move || self.job(case);
         if case.is_continuous { scheduler.continuous(job) } else { scheduler.job(job) }.stepped()
     }
 
     /// Returns when the scheduler is idle, or has started a run.
-    async fn step(&self, replica: &mut Stepped<'_, D::Db>) -> Option<Run> {
+    async fn step(&self, replica: &mut Stepped<'_>) -> Option<Run> {
         tokio::select! {
             () = within("the replica works", replica.step()) => None,
             run = self.started.1.recv_async() => run.ok(),
         }
     }
 
-    async fn start(&self, replica: &mut Stepped<'_, D::Db>) -> Run {
+    async fn start(&self, replica: &mut Stepped<'_>) -> Run {
         for _ in 0..5 {
             self.pass(1).await;
             if let Some(run) = self.step(replica).await {
@@ -269,7 +269,7 @@ impl<D: Settable> Service<D> {
     }
 
     /// While its lease has another owner, the dropped run can record nothing.
-    async fn crash(&self, mut replica: Stepped<'_, D::Db>) {
+    async fn crash(&self, mut replica: Stepped<'_>) {
         const UPDATE: &str = "UPDATE fenced_job_leases SET owner_token";
         let owner = self.db.text("SELECT owner_token FROM fenced_job_leases").await.unwrap();
         // A query in flight may hold SQLite's write lock.

@@ -2,7 +2,7 @@
 //! [`Phase`](crate::plan::phase::Phase) derives the same facts for one row in Rust.
 
 use super::Clock;
-use crate::backend::{Sql, admin::delays, transitions};
+use crate::backend::{Dialect, admin::delays, transitions};
 
 /// The attempts since the latest step or request.
 pub(super) const COUNTED_ATTEMPTS: &str = "w.attempts - w.forgiven_attempts";
@@ -33,9 +33,9 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new<P: Sql>(clock: &Clock) -> Self {
+    pub(super) fn new(dialect: Dialect, clock: &Clock) -> Self {
         let now = clock.now;
-        let until = P::micros("l.leased_until");
+        let until = dialect.micros("l.leased_until");
         let has_lease = format!(
             "w.state IN ('running', 'dismissed') AND w.owner_token = l.owner_token AND {until} > 0"
         );
@@ -57,7 +57,7 @@ impl Attempt {
              WHEN {until} = 0 AND (l.owner_token = w.owner_token \
                 OR (l.owner_token = '' AND l.outcome IN ('revoked', 'superseded'))) \
              THEN COALESCE({}, 'lost') ELSE 'lost' END",
-            P::bytewise("l.outcome")
+            dialect.bytewise("l.outcome")
         );
         let is_postponed = transitions::is_postponed("w.");
         Self { is_running, is_waiting, is_postponed, is_exhausted, ended_at, retry_at, outcome }

@@ -1,19 +1,19 @@
 //! Whether a pause applies to a lease row `l`, a schedule row `s` or a work row `w`.
 
 use super::Clock;
-use crate::backend::{Sql, Tables, admin::join};
+use crate::backend::{Tables, admin::join};
 
 pub(crate) fn is_lease_paused(clock: &Clock) -> String {
     clock.pauses.of_all().map_or("l.paused IS NOT NULL", |_| "1 = 1").to_owned()
 }
 
 /// One of these names that the job of `row` has, or NULL. `row` is `s` or `w`.
-pub(crate) fn name_among<'n, P: Sql>(
+pub(crate) fn name_among<'n>(
     tables: &Tables,
     row: &str,
     names: impl Iterator<Item = &'n String>,
 ) -> String {
-    let names = join(names.map(|name| P::key(name)));
+    let names = join(names.map(|name| tables.dialect.key(name)));
     if names.is_empty() {
         return "NULL".to_owned();
     }
@@ -26,10 +26,10 @@ pub(crate) fn name_among<'n, P: Sql>(
 }
 
 /// The name under which the job of `row` is paused, or NULL.
-pub(crate) fn paused_name<P: Sql>(tables: &Tables, clock: &Clock, row: &str) -> String {
-    name_among::<P>(tables, row, clock.pauses.iter().map(|(job, _)| job))
+pub(crate) fn paused_name(tables: &Tables, clock: &Clock, row: &str) -> String {
+    name_among(tables, row, clock.pauses.iter().map(|(job, _)| job))
 }
 
-pub(crate) fn is_paused<P: Sql>(tables: &Tables, clock: &Clock, row: &str) -> String {
-    format!("({} OR {} IS NOT NULL)", is_lease_paused(clock), paused_name::<P>(tables, clock, row))
+pub(crate) fn is_paused(tables: &Tables, clock: &Clock, row: &str) -> String {
+    format!("({} OR {} IS NOT NULL)", is_lease_paused(clock), paused_name(tables, clock, row))
 }

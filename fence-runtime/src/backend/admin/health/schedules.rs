@@ -8,37 +8,32 @@ use super::{
     paused_name,
 };
 use crate::backend::{
-    Sql, Tables,
+    Tables,
     admin::{by_key, conflicts, delays},
 };
 
 /// `s` with its lease and its delay, to follow `FROM`.
-pub(crate) fn schedules<P: Sql>(tables: &Tables, clock: &Clock) -> String {
-    format!(
-        "{} s{}{}",
-        tables.schedules(),
-        lease_of::<P>(tables, "s"),
-        delays::join::<P>(tables, clock)
-    )
+pub(crate) fn schedules(tables: &Tables, clock: &Clock) -> String {
+    format!("{} s{}{}", tables.schedules(), lease_of(tables, "s"), delays::join(tables, clock))
 }
 
 /// A cheap test that passes every schedule whose health is not `Ok`, unless only its lease is
 /// paused.
-pub(crate) fn is_notable_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+pub(crate) fn is_notable_schedule(tables: &Tables, clock: &Clock) -> String {
     let is_all_paused = if clock.pauses.of_all().is_some() { "1 = 1" } else { "1 = 0" };
     format!(
         "(s.state IN ('rejected', 'damaged') OR s.next_due_at < {0} OR s.overdue_at < {0} \
          OR {is_all_paused} OR {1} IS NOT NULL OR {2})",
         clock.overdue_before,
-        paused_name::<P>(tables, clock, "s"),
+        paused_name(tables, clock, "s"),
         conflicts::is_of_schedule(tables, clock)
     )
 }
 
-pub(crate) fn of_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
-    let is_paused = is_paused::<P>(tables, clock, "s");
+pub(crate) fn of_schedule(tables: &Tables, clock: &Clock) -> String {
+    let is_paused = is_paused(tables, clock, "s");
     let has_conflict = conflicts::is_of_schedule(tables, clock);
-    let is_late = is_late::<P>(tables, clock);
+    let is_late = is_late(tables, clock);
     format!(
         "CASE WHEN {IS_RETIRED} THEN {OK} WHEN {has_conflict} THEN {OVERDUE} \
          WHEN {is_late} AND NOT {is_paused} THEN {OVERDUE} \
@@ -47,10 +42,10 @@ pub(crate) fn of_schedule<P: Sql>(tables: &Tables, clock: &Clock) -> String {
 }
 
 /// No replica has planned the next period, or two periods have passed without a success.
-fn is_late<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+fn is_late(tables: &Tables, clock: &Clock) -> String {
     let late = clock.overdue_before;
     let delay = delays::length(clock);
-    let is_recovering = is_recovering::<P>(tables, clock);
+    let is_recovering = is_recovering(tables, clock);
     format!(
         "(s.next_due_at < {late} - {delay} \
          OR CASE WHEN s.overdue_at < {late} THEN NOT {is_recovering} END)"
@@ -58,7 +53,8 @@ fn is_late<P: Sql>(tables: &Tables, clock: &Clock) -> String {
 }
 
 /// After one crash, the second occurrence without a success may take as long as any other.
-fn is_recovering<P: Sql>(tables: &Tables, clock: &Clock) -> String {
+fn is_recovering(tables: &Tables, clock: &Clock) -> String {
+    let dialect = tables.dialect;
     let delay = delays::length(clock);
     format!(
         "(s.state = 'active' AND {until} > {now} AND (SELECT COUNT(*) FROM {running} \
@@ -66,10 +62,10 @@ fn is_recovering<P: Sql>(tables: &Tables, clock: &Clock) -> String {
             WHERE o.lease_name = s.lease_name AND o.schedule_id = s.schedule_id \
             AND {IS_FIRST_RUN} AND o.period_end + {delay} = s.overdue_at \
             AND c.ordinal < o.ordinal AND {was_lost}) = 1)",
-        until = P::micros("l.leased_until"),
+        until = dialect.micros("l.leased_until"),
         now = clock.now,
-        running = by_key::<P>(tables.work(), "o"),
-        crashed = by_key::<P>(tables.work(), "c"),
+        running = by_key(dialect, tables.work(), "o"),
+        crashed = by_key(dialect, tables.work(), "c"),
         was_lost = was_lost_once("c")
     )
 }

@@ -46,7 +46,7 @@ fn wrap(sql: &str, indent: &str) -> String {
 fn create(routine: &Routine, tables: &Tables) -> String {
     let (mut parameters, mut body) = (Vec::new(), String::new());
     for (number, statement) in (1..).zip(routine.statements) {
-        let template = statement.template::<My>(tables);
+        let template = statement.template(tables);
         parameters.extend(template.distinct.iter().map(|name| {
             let is_text = TEXTS.split_whitespace().any(|it| it == name);
             format!("{name}_{number} {}", if is_text { "BLOB" } else { "BIGINT" })
@@ -64,11 +64,11 @@ fn create(routine: &Routine, tables: &Tables) -> String {
 
 #[test]
 fn the_routines_have_the_statements_that_are_sent_without_them() {
-    let tables = Tables { prefix: "/*table_prefix*/".to_owned(), ..Tables::default() };
+    let tables = Tables { prefix: "/*table_prefix*/".to_owned(), ..Tables::unprefixed(&My) };
     let routines = ROUTINES.iter().map(|routine| create(routine, &tables));
     let generated = HEADER.to_owned() + &String::from_iter(routines);
     assert!(
-        Some(generated.as_str()) == My::ROUTINES,
+        Some(generated.as_str()) == My.routines(),
         "give each routine that differs a new version, and save this as a new file:\n{generated}"
     );
 }

@@ -15,7 +15,7 @@ use std::{
 use tracing::warn;
 
 use crate::{
-    backend::{Identity, List, Response, Tables, Values, postgres::Pg, statements},
+    backend::{Identity, List, Response, Tables, Values, statements},
     text::excerpt,
 };
 
@@ -70,7 +70,7 @@ fn block(body: &str) -> List {
 }
 
 /// Logs the tables that [`mark`] could not mark.
-pub(crate) fn warn_if_unmarked(tables: &Tables, id: &Identity, response: &Response<Pg>) {
+pub(crate) fn warn_if_unmarked(tables: &Tables, id: &Identity, response: &Response) {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if !tables.topology.is_distributed() {
         return;

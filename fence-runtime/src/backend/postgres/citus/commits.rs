@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::backend::{
     Identity, Link, List, Row, Values,
     distribution::{CommitId, Digest, PendingCommits, Worker, WorkerCommit},
-    postgres::{Pg, errors::is_refusal, leases::LIMIT_WAIT},
+    postgres::{errors::is_refusal, leases::LIMIT_WAIT},
     response::invalid,
     statements, values,
 };
@@ -51,16 +51,16 @@ statements! {
         WHERE isactive AND noderole = 'primary' AND groupid <> 0 ORDER BY 1, 2";
 }
 
-pub(super) async fn of_all(link: &mut Link<'_, Pg>) -> sqlx::Result<Vec<(Worker, Digest)>> {
+pub(super) async fn of_all(link: &mut Link<'_>) -> sqlx::Result<Vec<(Worker, Digest)>> {
     let found = link.read_primary(List::of(&[READ_WORKERS], &Values::default())).await?;
-    let decode = |row: &Row<Pg>| {
+    let decode = |row: &Row| {
         Ok((worker_in(row)?, row.text("digest")?.parse().map_err(|_| invalid("digest"))?))
     };
     found.rows_with("digest").map(decode).collect()
 }
 
 pub(super) async fn of_transaction(
-    link: &mut Link<'_, Pg>,
+    link: &mut Link<'_>,
     id: &Identity,
     commit: &CommitId,
 ) -> sqlx::Result<Vec<WorkerCommit>> {
@@ -70,17 +70,14 @@ pub(super) async fn of_transaction(
             List::of(&[READ_OF_RECEIPT], &values!(..id.values(), mark: tx_id))
         }
     };
-    let decode = |row: &Row<Pg>| {
+    let decode = |row: &Row| {
         let digest = row.int("hash")?.into();
         Ok(WorkerCommit { worker: worker_in(row)?, gid: row.text("gid")?, digest })
     };
     link.read_primary(list).await?.rows_with("gid").map(decode).collect()
 }
 
-pub(super) async fn pending(
-    link: &mut Link<'_, Pg>,
-    worker: &Worker,
-) -> sqlx::Result<PendingCommits> {
+pub(super) async fn pending(link: &mut Link<'_>, worker: &Worker) -> sqlx::Result<PendingCommits> {
     let found = link.read_primary(read_pending(worker, WORKER_TIMEOUT)).await?;
     if let Some(failure) = found.text("failure")? {
         return Ok(PendingCommits::Unreachable(failure));
@@ -89,13 +86,13 @@ pub(super) async fn pending(
     ids.collect::<sqlx::Result<_>>().map(PendingCommits::Listed)
 }
 
-pub(super) async fn all_workers(link: &mut Link<'_, Pg>) -> sqlx::Result<Vec<Worker>> {
+pub(super) async fn all_workers(link: &mut Link<'_>) -> sqlx::Result<Vec<Worker>> {
     let found = link.read(List::of(&[READ_ALL_WORKERS], &Values::default())).await?;
     found.rows_with("groupid").map(worker_in).collect()
 }
 
 pub(super) async fn why_unreachable(
-    link: &mut Link<'_, Pg>,
+    link: &mut Link<'_>,
     worker: &Worker,
 ) -> sqlx::Result<Option<String>> {
     match link.read(read_pending(worker, DOCTOR_TIMEOUT)).await {
@@ -112,7 +109,7 @@ fn read_pending(worker: &Worker, timeout: Duration) -> List {
     List::of(&[LIMIT_WAIT, READ_PENDING], &values)
 }
 
-fn worker_in(row: &Row<Pg>) -> sqlx::Result<Worker> {
+fn worker_in(row: &Row) -> sqlx::Result<Worker> {
     Ok(Worker {
         host: row.text("nodename")?,
         port: row.int("nodeport")?,

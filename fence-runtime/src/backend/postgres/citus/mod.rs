@@ -13,6 +13,7 @@ pub(super) mod bulk;
 mod commits;
 mod probe;
 
+use async_trait::async_trait;
 use std::time::Duration;
 
 use sqlx::{
@@ -23,7 +24,7 @@ use sqlx::{
 use super::{Pg, errors::is_refusal, sql::MAKE_DURABLE};
 use crate::{
     backend::{
-        Identity, Link, List, Row, Statement, Tables, Values,
+        Conn, Identity, Link, List, Row, Statement, Tables, Values,
         distribution::{
             CommitId, Digest, Distribution, Findings, PendingCommits, Topology, Worker,
             WorkerCommit,
@@ -115,8 +116,10 @@ pub(super) async fn protection_obstacle(
     Ok(found.first().map(|_| why.to_owned()))
 }
 
+#[async_trait]
 impl Distribution for Pg {
-    async fn topology(conn: &mut PgConnection) -> Result<Topology, Error> {
+    async fn topology(&self, conn: &mut Conn) -> Result<Topology, Error> {
+        let conn = conn.typed::<Self>();
         if !is_installed(conn).await.map_err(not_read)? {
             return Ok(Topology::OneServer);
         }
@@ -136,7 +139,8 @@ impl Distribution for Pg {
         Ok(Topology::Distributed { recovery_interval: Duration::from_millis(milliseconds) })
     }
 
-    async fn migrate_distribution(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+    async fn migrate_distribution(&self, conn: &mut Conn, tables: &Tables) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         if !tables.topology.is_distributed() {
             return Ok(());
         }
@@ -146,7 +150,8 @@ impl Distribution for Pg {
         probe::create(conn, tables).await.map_err(not_migrated)
     }
 
-    async fn verify_distribution(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
+    async fn verify_distribution(&self, conn: &mut Conn, tables: &Tables) -> Result<(), Error> {
+        let conn = conn.typed::<Self>();
         if tables.topology == Topology::OneServer {
             return Ok(());
         }
@@ -165,21 +170,21 @@ impl Distribution for Pg {
         }
     }
 
-    fn failed_worker(error: &sqlx::Error) -> Option<&str> {
+    fn failed_worker<'e>(&self, error: &'e sqlx::Error) -> Option<&'e str> {
         let context = details(error)?.r#where()?;
         context.lines().find_map(|line| line.strip_prefix("while executing command on "))
     }
 
-    fn commit_id(session: &Self::Session) -> CommitId {
-        CommitId::Transaction(session.xid)
-    }
-
-    async fn workers_with_commits(link: &mut Link<'_, Pg>) -> sqlx::Result<Vec<(Worker, Digest)>> {
+    async fn workers_with_commits(
+        &self,
+        link: &mut Link<'_>,
+    ) -> sqlx::Result<Vec<(Worker, Digest)>> {
         commits::of_all(link).await
     }
 
     async fn worker_commits(
-        link: &mut Link<'_, Pg>,
+        &self,
+        link: &mut Link<'_>,
         id: &Identity,
         commit: &CommitId,
     ) -> sqlx::Result<Vec<WorkerCommit>> {
@@ -187,25 +192,27 @@ impl Distribution for Pg {
     }
 
     async fn pending_commits(
-        link: &mut Link<'_, Pg>,
+        &self,
+        link: &mut Link<'_>,
         worker: &Worker,
     ) -> sqlx::Result<PendingCommits> {
         commits::pending(link, worker).await
     }
 
-    async fn probe_key(link: &mut Link<'_, Pg>, worker: &Worker) -> sqlx::Result<Option<i64>> {
+    async fn probe_key(&self, link: &mut Link<'_>, worker: &Worker) -> sqlx::Result<Option<i64>> {
         probe::key(link, worker).await
     }
 
     async fn probe(
-        link: &mut Link<'_, Pg>,
+        &self,
+        link: &mut Link<'_>,
         worker: &Worker,
         key: i64,
     ) -> sqlx::Result<Option<Vec<String>>> {
         probe::prepared(link, worker, key).await
     }
 
-    async fn diagnose_workers(link: &mut Link<'_, Pg>) -> sqlx::Result<Findings> {
+    async fn diagnose_workers(&self, link: &mut Link<'_>) -> sqlx::Result<Findings> {
         let mut found = Findings::default();
         if !link.tables.topology.is_distributed() {
             return Ok(found);
@@ -235,7 +242,7 @@ fn migration(sql: &str) -> String {
 
 async fn create_two_phase_table(conn: &mut PgConnection, tables: &Tables) -> Result<(), Error> {
     let sql = creation(tables);
-    match fetch::<Pg>(conn, &migration(&sql)).await {
+    match fetch(conn, &migration(&sql)).await {
         Ok(_) => Ok(()),
         Err(error) if is_refusal(&error) => Err(wrong(format!(
             "could not create the table that fence needs on Citus. With every worker up and the \
@@ -296,8 +303,8 @@ async fn read_catalog(
     conn: &mut PgConnection,
     statement: Statement,
     values: &Values,
-) -> sqlx::Result<Vec<Row<Pg>>> {
-    fetch::<Pg>(conn, &statement.inline::<Pg>(&Tables::default(), values)).await
+) -> sqlx::Result<Vec<Row>> {
+    fetch(conn, &statement.inline(&Tables::unprefixed(&Pg), values)).await
 }
 
 fn not_migrated(error: sqlx::Error) -> Error {

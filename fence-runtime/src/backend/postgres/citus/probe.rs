@@ -11,7 +11,7 @@ use crate::backend::{
     Link, List, Tables,
     distribution::Worker,
     fetch,
-    postgres::{Pg, errors::is_refusal, leases::LIMIT_WAIT},
+    postgres::{errors::is_refusal, leases::LIMIT_WAIT},
     statements, values,
 };
 
@@ -49,9 +49,9 @@ pub(super) async fn create(conn: &mut PgConnection, tables: &Tables) -> sqlx::Re
     }
     let timeout = WORKER_TIMEOUT.as_millis();
     let sql = format!("SET LOCAL statement_timeout = {timeout}; {}", creation(tables));
-    match fetch::<Pg>(conn, &migration(&sql)).await {
+    match fetch(conn, &migration(&sql)).await {
         Err(error @ sqlx::Error::Database(_)) => {
-            fetch::<Pg>(conn, "ROLLBACK").await?;
+            fetch(conn, "ROLLBACK").await?;
             info!(%error, "could not create {table}, so commits on Citus will be slower");
             Ok(())
         }
@@ -80,13 +80,13 @@ pub(super) fn hint(tables: &Tables, worker: &Worker) -> String {
     )
 }
 
-pub(super) async fn key(link: &mut Link<'_, Pg>, worker: &Worker) -> sqlx::Result<Option<i64>> {
+pub(super) async fn key(link: &mut Link<'_>, worker: &Worker) -> sqlx::Result<Option<i64>> {
     let values = values!(table: link.tables.name(TABLE), group: worker.group);
     link.read(List::of(&[FIND_PROBE_KEY], &values)).await?.int("id")
 }
 
 pub(super) async fn prepared(
-    link: &mut Link<'_, Pg>,
+    link: &mut Link<'_>,
     worker: &Worker,
     key: i64,
 ) -> sqlx::Result<Option<Vec<String>>> {

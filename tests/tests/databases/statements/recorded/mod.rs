@@ -9,8 +9,6 @@
 //! not need a delay to end, and must not let two connections send at once.
 
 mod admin;
-#[path = "../../../simulation/clock.rs"]
-mod clock;
 mod masks;
 mod runs;
 mod schedules;
@@ -40,10 +38,10 @@ use sqlx::Pool;
 use tokio::{runtime, sync::oneshot, task};
 
 use self::{
-    clock::Now,
     tap::{Message, Tap, Tapped},
     transcript::Transcript,
 };
+use crate::settable_clock::Now;
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     setup_sends_the_recorded_statements,

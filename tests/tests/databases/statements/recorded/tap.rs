@@ -18,10 +18,8 @@ use libsqlite3_sys as sqlite;
 use sqlx::{Pool, Sqlite, mysql::MySqlSslMode, pool::PoolOptions, postgres::PgSslMode};
 use tokio::runtime::Handle;
 
-use super::{
-    clock::{Now, Settable, replace_julianday},
-    wire::{Decoder, MySqlDecoder, PgDecoder},
-};
+use super::wire::{Decoder, MySqlDecoder, PgDecoder};
+use crate::settable_clock::{Now, Settable, replace_julianday};
 
 /// One message to a server, or one statement on SQLite.
 #[derive(Clone, PartialEq)]
