@@ -2,24 +2,19 @@
 
 use std::{
     ops::RangeInclusive,
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
-use super::{Row, Values, values};
+use super::{Bookkeeping, Row, Values, WorkStart, values};
 use crate::{
     error::{Error, ErrorKind},
     model::{
         lease::{FenceToken, LeaseName, OwnerToken},
         pauses::Pauses,
         run_end::outcome::SUCCEEDED,
-        unused_steps::UnusedSteps,
         work::UnitOfWork,
     },
-    plan::attempt::Attempt,
 };
 
 /// One acquisition of a lease, until its release or loss.
@@ -30,35 +25,29 @@ pub struct Identity {
     pub(crate) token: FenceToken,
     /// The run's unit of work, if it has one.
     pub(crate) work: Option<UnitOfWork>,
-    pub(crate) attempt: Option<Arc<Attempt>>,
-    pub(crate) late: Arc<Late>,
+    pub(crate) bookkeeping: Arc<dyn Bookkeeping>,
+    pub(crate) receipts: Arc<RunReceipts>,
 }
 
-/// What a run stores only after its acquire.
+/// The receipts that a run must delete.
 #[derive(Debug, Default)]
-pub(crate) struct Late {
-    /// Work that started without a row gets one at its first step, or when its job gives it up or
-    /// postpones it.
-    pub(crate) attempt: OnceLock<Arc<Attempt>>,
-    /// The run has read its steps.
-    pub(crate) has_steps: AtomicBool,
+pub(crate) struct RunReceipts {
     /// The run has used another driver, whose transactions always write receipts.
-    pub(crate) has_receipts: AtomicBool,
-    spent_receipts: Mutex<Vec<String>>,
-    pub(crate) unused_steps: UnusedSteps,
+    pub(crate) has_other_driver: AtomicBool,
+    spent: Mutex<Vec<String>>,
 }
 
-impl Late {
+impl RunReceipts {
     /// Notes that the receipt of the transaction `tx_id` is no longer needed. Returns how many such
     /// receipts wait for their deletion.
-    pub(crate) fn spend_receipt(&self, tx_id: &str) -> usize {
-        let mut spent = self.spent_receipts.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn spend(&self, tx_id: &str) -> usize {
+        let mut spent = self.spent.lock().unwrap_or_else(PoisonError::into_inner);
         spent.push(tx_id.to_owned());
         spent.len()
     }
 
-    pub(crate) fn take_spent_receipts(&self) -> Vec<String> {
-        let mut spent = self.spent_receipts.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn take_spent(&self) -> Vec<String> {
+        let mut spent = self.spent.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut spent)
     }
 }
@@ -69,20 +58,7 @@ impl Identity {
     }
 
     pub(crate) fn claim(&self) -> Claim {
-        let attempt = self.attempt.as_ref().or(self.late.attempt.get()).cloned();
-        Claim { name: self.name.clone(), owner: self.owner, attempt }
-    }
-
-    /// Whether its work is known to have used steps, in this run or an earlier one.
-    pub(crate) fn has_steps(&self) -> bool {
-        self.late.has_steps.load(SeqCst)
-            || self.attempt.as_ref().is_some_and(|it| it.row().has_steps)
-    }
-
-    /// For a rerun, this is not the key of its completion record.
-    pub(super) fn work_key(&self) -> Option<&str> {
-        let planned = self.attempt.as_ref().and_then(|it| it.row().public_key());
-        planned.or(self.work.as_ref().map(|work| &*work.key))
+        Claim { name: self.name.clone(), owner: self.owner, bookkeeping: self.bookkeeping.clone() }
     }
 
     pub(crate) fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {
@@ -100,7 +76,7 @@ impl Identity {
 pub(crate) struct Claim {
     pub(crate) name: LeaseName,
     pub(crate) owner: OwnerToken,
-    pub(crate) attempt: Option<Arc<Attempt>>,
+    pub(crate) bookkeeping: Arc<dyn Bookkeeping>,
 }
 
 /// A row of the lease table. The remaining time is measured by the database's clock, and negative
@@ -171,12 +147,7 @@ pub(crate) struct AcquireResponse {
     /// The token and the time of the work's completion record, if it has one.
     pub(crate) done_token: Option<i64>,
     pub(crate) done_at_us: Option<i64>,
-    /// The number of the claim's attempt, if it was stored.
-    pub(crate) attempt: Option<i64>,
-    /// The work is dismissed, postponed or given up by its job, if the acquire was to check that.
-    pub(crate) is_held_back: bool,
-    /// The same check has found that an earlier attempt used steps.
-    pub(crate) has_earlier_steps: bool,
+    pub(crate) start: WorkStart,
 }
 
 /// The result of renewing one lease.
@@ -214,7 +185,7 @@ pub(crate) struct Wanted {
     pub(crate) job: Arc<str>,
     /// As last read.
     pub(crate) token: i64,
-    /// See [`Attempt::valid`].
+    /// The lease is acquired only while the database's clock is in this range.
     pub(crate) valid: RangeInclusive<i64>,
     pub(crate) ttl: Duration,
 }

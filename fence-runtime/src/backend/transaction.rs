@@ -4,11 +4,7 @@ use async_trait::async_trait;
 
 use std::time::Duration;
 
-use super::{
-    Identity, Link, List, Sql, Tables, Values, done,
-    steps::{self, Record},
-    transitions,
-};
+use super::{Identity, Link, List, Sql, StepRecord, Tables, Values, done};
 
 #[doc = page!("api/Isolation")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -55,10 +51,10 @@ pub struct Opening {
 }
 
 /// What a fenced transaction leaves of the lease when it is committed.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum LeaseAfter {
     /// With its time to live, where the commit renews the lease; and with the record of a step.
-    Held(Duration, Option<Record>),
+    Held(Duration, Option<Box<dyn StepRecord>>),
     /// The commit releases the lease too.
     Released,
     /// The commit completes the work, and another transaction then releases the lease.
@@ -73,7 +69,7 @@ impl LeaseAfter {
             Self::Released => done::complete(id),
             Self::Completed { logs_success: false } => done::write_record(id),
             Self::Completed { logs_success: true } => {
-                done::write_record(id).then(transitions::log_success(id))
+                done::write_record(id).then(id.bookkeeping.log_success(id))
             }
         }
     }
@@ -81,7 +77,7 @@ impl LeaseAfter {
     /// Takes the updates of the lease's and the work's row out of this commit.
     pub(crate) fn take_updates(&mut self, id: &Identity, level: Isolation) -> Option<List> {
         if let Self::Held(_, record) = self {
-            return Some(steps::progress(id, record.as_mut()?.new_backoff.take()?));
+            return record.as_mut()?.take_updates(id);
         }
         // At SERIALIZABLE, updating the history would make unrelated completions conflict.
         let logs_success = level != Isolation::Serializable;
@@ -89,8 +85,8 @@ impl LeaseAfter {
         Some(if logs_success { done::release_logged(id) } else { done::release(id) })
     }
 
-    pub(crate) fn record(&self) -> Option<&Record> {
-        if let Self::Held(_, record) = self { record.as_ref() } else { None }
+    pub(crate) fn record(&self) -> Option<&dyn StepRecord> {
+        if let Self::Held(_, record) = self { record.as_deref() } else { None }
     }
 }
 

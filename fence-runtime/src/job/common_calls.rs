@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::context::FenceCtx;
 use crate::{
-    backend::Backend,
+    backend::{Backend, run_work::RunWork},
     error::{Error, ErrorKind, FromFenceError},
     model::period::Period,
     tx::{
@@ -56,14 +56,17 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no
     /// occurrence was due. Any period would then overlap that of another run.
     pub fn period(&self) -> Result<Period, Error> {
-        let message =
-            match self.run().id.attempt.as_ref().is_some_and(|it| it.row().request_id.is_some()) {
-                true => {
-                    "this extra run has no period, because other runs cover all that is due. To \
+        let message = match RunWork::of(&self.run().id)
+            .attempt
+            .as_ref()
+            .is_some_and(|it| it.row().request_id.is_some())
+        {
+            true => {
+                "this extra run has no period, because other runs cover all that is due. To \
                  repeat one of them, use `rerun`"
-                }
-                false => "the job has no period: give it the option `cron` or `every`",
-            };
+            }
+            false => "the job has no period: give it the option `cron` or `every`",
+        };
         let info = &self.run().info;
         self.run().has_read_period.store(true, SeqCst);
         info.period.clone().ok_or_else(|| self.run().id.error(ErrorKind::Config, message))

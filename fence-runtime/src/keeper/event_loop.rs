@@ -213,7 +213,7 @@ impl EventLoop {
         let removed = self.roster.remove(owner);
         if removed.is_some() && lease.has_lost_acquire {
             self.release_late(
-                Claim { attempt: None, ..claim.clone() },
+                Claim { bookkeeping: Arc::new(()), ..claim.clone() },
                 lease.settings,
                 now + FIRST_RETRY_DELAY,
             );

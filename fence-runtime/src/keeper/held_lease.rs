@@ -10,8 +10,7 @@ use tokio::time::Instant;
 use crate::{
     backend::Identity,
     limits::{LONGEST_NOTE, safety_margin},
-    model::{lease::Settings, pauses::Pauses},
-    plan::attempt::RunInfo,
+    model::{lease::Settings, pauses::Pauses, run_info::RunInfo},
     run_state::{Event, RunState, loss::Loss, shared::SharedState},
     telemetry::Telemetry,
     text::excerpt,
@@ -185,8 +184,8 @@ pub(super) mod tests {
             owner: OwnerToken::fresh(),
             token: FenceToken::from_database(7).expect("a token"),
             work: None,
-            attempt: None,
-            late: Default::default(),
+            bookkeeping: Arc::new(()),
+            receipts: Default::default(),
         };
         let remaining = Duration::from_secs(30);
         let settings = Settings::new(options, &Untyped::new("a"), remaining).expect("settings");

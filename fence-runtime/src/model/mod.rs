@@ -1,5 +1,6 @@
 //! Plain values: lease names, tokens, options, schedules and units of work.
 
+pub(crate) mod completion;
 #[cfg(feature = "cron")]
 mod cron;
 #[cfg(feature = "cron")]
@@ -11,12 +12,14 @@ pub(crate) mod delay;
 #[cfg(feature = "testing")]
 pub(crate) mod fault;
 pub(crate) mod lease;
+pub(crate) mod micros;
 pub(crate) mod name_rules;
 pub(crate) mod pauses;
 pub(crate) mod period;
 pub(crate) mod protect;
 pub(crate) mod retry;
 pub(crate) mod run_end;
+pub(crate) mod run_info;
 pub(crate) mod schedule;
 #[cfg(all(test, feature = "cron"))]
 mod schedule_tests;

@@ -4,13 +4,13 @@ use super::{
     Idle, Plan, Step,
     phase::Delay,
     rows::{CONTINUOUS, NEW, WorkKind, WorkRow},
-    rules::{Rules, micros},
+    rules::Rules,
     schedule::open,
     snapshot::{CLOCK_TOLERANCE, Snapshot},
 };
 use crate::{
     error::{Error, ErrorKind},
-    model::run_end::outcome::SUCCEEDED,
+    model::{micros::micros, run_end::outcome::SUCCEEDED},
 };
 
 /// A run that lasts this many microseconds ends a series of failures.

@@ -16,12 +16,8 @@
 //! A plan takes effect only if the rows that it has read still have their `version`, so replicas
 //! can plan independently.
 
-use self::{
-    changes::Changes,
-    rows::WorkRow,
-    snapshot::{Completion, Snapshot},
-};
-use crate::error::Error;
+use self::{changes::Changes, rows::WorkRow, snapshot::Snapshot};
+use crate::{error::Error, model::completion::Completion};
 
 pub(crate) mod amend;
 pub(crate) mod attempt;

@@ -21,8 +21,9 @@ use super::{
     changes::ScheduleChange,
     rows::ScheduleRow,
     rules::Rules,
-    snapshot::{Completion, LeaseState, Snapshot},
+    snapshot::{LeaseState, Snapshot},
 };
+use crate::model::completion::Completion;
 
 /// What a scheduler remembers of a run. It has one for each schedule, so it must stay small.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,6 @@
 //! What a job's options and its caller mean for a work row.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc};
 
 use super::{
     phase::{Delay, Phase},
@@ -8,6 +8,7 @@ use super::{
     snapshot::Snapshot,
 };
 use crate::model::{
+    micros::micros,
     status_names::UnfinishedCause,
     work::{Policy, Required},
 };
@@ -46,10 +47,6 @@ pub(crate) struct Rules<'a> {
     pub(crate) awaits_lists: bool,
     /// The job's scheduler has planned it with these settings before.
     pub(crate) is_registered: bool,
-}
-
-pub(crate) fn micros(duration: Duration) -> i64 {
-    duration.as_micros().try_into().unwrap_or(i64::MAX)
 }
 
 impl Rules<'_> {

@@ -11,12 +11,13 @@ use super::{
     names::{Binding, bind, has_keys_of},
     phase::{Delay, Phase},
     rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState, is_time},
-    rules::{Caller, Rules, micros},
+    rules::{Caller, Rules},
     snapshot::Snapshot,
 };
 use crate::{
     error::{Error, ErrorKind},
     model::{
+        micros::micros,
         schedule::Schedule,
         status_names::UnfinishedCause::{self, GivenUp, Missed, Retired, TooLate},
     },

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::rows::{NameRow, ScheduleRow, Span, WorkRow};
 use crate::model::{
+    completion::Completion,
     lease::LeaseName,
     run_end::outcome::{LOST, REVOKED, SUPERSEDED},
 };
@@ -91,14 +92,6 @@ impl LeaseState {
     pub(crate) fn is_released(&self) -> bool {
         self.until == 0 && !matches!(self.outcome.as_deref(), Some(LOST | REVOKED | SUPERSEDED))
     }
-}
-
-/// A completion record.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Completion {
-    pub(crate) key: String,
-    pub(crate) token: i64,
-    pub(crate) done_at: i64,
 }
 
 impl Snapshot {

@@ -14,10 +14,11 @@ use super::{
     rows::{CONTINUOUS, JobState, NameRow, ScheduleRow, WorkKind, WorkRow, WorkState},
     rules::{Caller, Rules},
     schedule::plan_schedule,
-    snapshot::{Completion, Details, LeaseState, Snapshot},
+    snapshot::{Details, LeaseState, Snapshot},
     unit::plan_unit,
 };
 use crate::model::{
+    completion::Completion,
     status_names::UnfinishedCause::{self, Cancelled, GivenUp, Missed, WhileRetired},
     work::{Policy, Work},
 };

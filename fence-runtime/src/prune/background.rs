@@ -16,6 +16,7 @@ use crate::{
     backend::{
         Identity,
         prune::{PAGE, Position, Table},
+        run_work::RunWork,
     },
     error::Error,
     limits::jittered,
@@ -52,7 +53,7 @@ pub(crate) async fn sweep_after_delay(
 /// Speeds up the sweep if this run writes rows that expire.
 pub(crate) fn count_run(shared: &Arc<Shared>, id: &Identity) {
     let expiring = id.work.as_ref().filter(|work| work.kept.is_some());
-    if expiring.is_some() || id.attempt.is_some() {
+    if expiring.is_some() || RunWork::of(id).attempt.is_some() {
         shared.pruning.count_run(&id.name, expiring.map(|work| &work.key));
         start(shared);
     }

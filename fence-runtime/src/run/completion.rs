@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    backend::{done, steps},
+    backend::{done, run_work::RunWork, steps},
     error::{Error, ErrorKind},
     limits::jittered,
     prune,
@@ -68,7 +68,7 @@ pub(crate) fn read_step_names<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture
             .run_query(failed, id.clone(), |link, id| Box::pin(steps::names(link, id)))
             .await
         {
-            Ok(names) => id.late.unused_steps.names().extend(names),
+            Ok(names) => RunWork::of(id).unused_steps.names().extend(names),
             Err(error) => {
                 tracing::warn!(lease = %id.name, %error, "unused steps may go unreported")
             }

@@ -7,8 +7,10 @@ use tracing::{Span, debug, error, info, warn};
 use super::{
     ending::{Judged, Panic, error_text, message_of},
     error::{Contended, RunError},
+    tracking::given_up_event,
 };
 use crate::{
+    backend::run_work::RunWork,
     error::ErrorKind,
     model::{
         lease::LeaseName,
@@ -40,8 +42,9 @@ pub(crate) const EARLIER_HOLDER: &str = "waiting for a lease that was already he
 pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_last: bool) {
     let (lease, job) = (run.id.name.as_str(), &*run.info.job);
     let (work_key, attempt) = (run.info.work_key.as_deref(), run.info.attempt);
-    if let Some(note) = run.id.late.unused_steps.note().filter(|_| run.lease.is_released()) {
-        let has_many = run.id.late.unused_steps.names().len() >= MANY_STEPS;
+    if let Some(note) = RunWork::of(&run.id).unused_steps.note().filter(|_| run.lease.is_released())
+    {
+        let has_many = RunWork::of(&run.id).unused_steps.names().len() >= MANY_STEPS;
         let advice = if has_many { format!(". {ROW_ADVICE}") } else { String::new() };
         warn!(
             target: TARGET, lease, job, work_key, attempt,
@@ -71,7 +74,7 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
     let is_unattended = run.reporting.is_detached
         && !is_last
         && !run.reporting.is_retried
-        && !run.id.attempt.as_ref().is_some_and(|it| it.row().has_scheduler);
+        && !RunWork::of(&run.id).attempt.as_ref().is_some_and(|it| it.row().has_scheduler);
     let is_unknown = matches!(verdict.report, Report::Unknown(_));
     // After an early COMMIT, even a write in `ctx.transaction` finds its connection read-only.
     let advice = if is_read_only_error(&error) && !is_unknown { READ_ONLY_ADVICE } else { "" };
@@ -122,7 +125,7 @@ pub(super) fn given_up(
     span: &Span,
 ) -> Option<Expected> {
     let owns_row = run.lease.loss().is_none_or(|loss| loss.keeps_row());
-    let attempt = run.id.claim().attempt.filter(|_| owns_row)?;
+    let attempt = RunWork::of(&run.id).stored_attempt().filter(|_| owns_row)?;
     let row = attempt.row();
     // After a step, this failure is the only one that counts.
     let is_forgiven = run.state.read(RunState::has_progressed) && row.max_attempts > Some(1);
@@ -136,8 +139,8 @@ pub(super) fn given_up(
         work_key: run.info.work_key.as_deref().map(str::to_owned),
         attempt: run.info.attempt.unwrap_or(1),
         error: end.outcome.clone(),
-        is_required: row.required || run.id.has_steps() || run.makes_job_required(),
-        ..GivenUp::of(&run.id.name, row, &reason)
+        is_required: row.required || RunWork::of(&run.id).has_steps() || run.makes_job_required(),
+        ..given_up_event(&run.id.name, row, &reason)
     };
     let error = error_text(error, LONGEST_ERROR);
     Some(Expected {

@@ -7,8 +7,8 @@ use tracing::warn;
 
 use super::{prepared::Prepared, tracking::TARGET};
 use crate::{
-    backend::period_readers,
-    plan::{attempt::RunInfo, rules::micros},
+    backend::{period_readers, run_work::RunWork},
+    model::{micros::micros, run_info::RunInfo},
     state::{active_run::Run, shared::Shared},
 };
 
@@ -39,7 +39,9 @@ pub(super) async fn note_reader(shared: &Shared, run: &Run) {
     if run.info.reads_period || !run.has_read_period.load(SeqCst) {
         return;
     }
-    let Some(schedule_id) = run.id.attempt.as_ref().and_then(|it| it.row().schedule_id) else {
+    let Some(schedule_id) =
+        RunWork::of(&run.id).attempt.as_ref().and_then(|it| it.row().schedule_id)
+    else {
         return;
     };
     let (lease, job) = (&run.id.name, &run.info.job);

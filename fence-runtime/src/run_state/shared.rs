@@ -12,8 +12,10 @@ use tracing::{debug, info, warn};
 use super::{Event, Loss, Notice, RunState, TxState, transitions::fail_own_tests};
 use crate::{
     backend::Identity,
-    model::lease::{FenceToken, LeaseName},
-    plan::attempt::RunInfo,
+    model::{
+        lease::{FenceToken, LeaseName},
+        run_info::RunInfo,
+    },
     telemetry::Telemetry,
 };
 

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::core::Now;
-use crate::plan::{rules::micros, snapshot::CLOCK_TOLERANCE};
+use crate::{model::micros::micros, plan::snapshot::CLOCK_TOLERANCE};
 
 pub(super) struct Clock {
     started: Instant,

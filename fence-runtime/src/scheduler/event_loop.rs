@@ -36,7 +36,8 @@ use super::{
 use crate::{
     backend::finished::Stored,
     error::Error,
-    plan::{amend::Amendment, rules::micros},
+    model::micros::micros,
+    plan::amend::Amendment,
     prune,
     run::{acquire::batch::BatchResponse, error::NotStarted},
     state::{active_run::Holding, shared::Shared},
@@ -51,7 +52,7 @@ pub(super) enum Response<'a> {
     Listed(UserList<'a>, Result<List<'a>, String>),
     Polled(Result<Polled, Error>),
     Planned(Plans<'a>),
-    BatchAcquired(Vec<Candidate<'a>>, Result<BatchResponse, Error>),
+    BatchAcquired(Vec<Candidate<'a>>, Result<BatchResponse<Holding>, Error>),
     Acquired(Box<Candidate<'a>>, Result<Holding, NotStarted>),
     /// The key has changed since it got its slot, so no acquire was sent.
     Withdrawn(Key),

@@ -6,10 +6,10 @@ use std::{cmp::Reverse, collections::HashMap};
 
 use super::core::JobId;
 use crate::{
-    backend::{Identity, finished::Stored},
+    backend::{Identity, finished::Stored, run_work::RunWork},
+    model::micros::micros,
     plan::{
         Idle, Step,
-        rules::micros,
         snapshot::{CLOCK_TOLERANCE, Snapshot},
     },
 };
@@ -46,7 +46,7 @@ impl Ending {
     pub(super) fn of_success(id: &JobId, run: &Identity, now: i64) -> Option<Self> {
         let work = run.work.as_ref().filter(|work| id.once_key.as_ref() == Some(&work.key))?;
         // The job may have continued for long after its completion.
-        let started_at = run.attempt.as_ref()?.row().updated_at;
+        let started_at = RunWork::of(run).attempt.as_ref()?.row().updated_at;
         let kept_until = started_at.saturating_add(work.kept.map_or(i64::MAX, micros));
         Some(Self { token: run.token.get(), at: now, kept_until: Some(kept_until) })
     }

@@ -9,21 +9,18 @@ use super::{
     planning::{Candidate, Planned},
 };
 use crate::{
-    backend::{Dialect, Identity},
+    backend::{Dialect, Identity, run_work::RunWork},
     error::Error,
     plan::on_track::OnTrack,
     run::{
-        CountedRun,
-        acquire::{
-            self,
-            batch::{BatchResponse, Startable, acquire_batch},
-        },
+        acquire::batch::{BatchResponse, Startable},
         error::{NotStarted, RunError},
         prepared::Prepared,
+        start::{self, acquire_batch},
     },
     state::{
         active_run::{Holding, Run},
-        shared::is_lost_response,
+        shared::{CountedRun, is_lost_response},
         workers::WorkersBehind,
     },
 };
@@ -104,22 +101,16 @@ impl<'a> EventLoop<'a> {
             let decision = self.plan_from_memory(candidate)?;
             self.for_batch(&candidate.job, decision)?
         };
-        Some(Startable {
-            job: candidate.job.clone(),
-            attempt,
-            token: lease.token,
-            last_outcome: lease.outcome,
-            now: self.clock.now().database,
-        })
+        Some(start::startable(candidate.job.clone(), attempt, lease, self.clock.now().database))
     }
 
     /// This acquire plans the job again, and reports why it has not got the lease.
     fn acquire_alone(&mut self, mut candidate: Candidate<'a>) {
-        candidate.job.paused_name = self.polling.paused_name(&candidate.job.policy.job);
+        candidate.job.scheduling.paused_name = self.polling.paused_name(&candidate.job.policy.job);
         let shared = self.shared.clone();
         self.runs.push(Box::pin(async move {
             let _counted = CountedRun::new(shared.clone());
-            let acquired = acquire::acquire(&shared, &candidate.job).await;
+            let acquired = start::acquire(&shared, &candidate.job).await;
             Response::Acquired(candidate.into(), acquired)
         }));
     }
@@ -127,7 +118,7 @@ impl<'a> EventLoop<'a> {
     pub(super) fn batch_acquired(
         &mut self,
         candidates: Vec<Candidate<'a>>,
-        held: Result<BatchResponse, Error>,
+        held: Result<BatchResponse<Holding>, Error>,
     ) {
         self.batches.in_flight -= 1;
         match held {
@@ -195,7 +186,7 @@ impl<'a> EventLoop<'a> {
             return self.notify(Event::Ended(candidate.key, Outcome::Outdated));
         }
         if let Some(pass) = &mut self.pass
-            && let Some(attempt) = &holding.run().id.attempt
+            && let Some(attempt) = &RunWork::of(&holding.run().id).attempt
         {
             pass.note_attempt(&mut candidate, &attempt.row().work_key);
         }
@@ -244,7 +235,7 @@ async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ra
 
 impl Ran {
     pub(super) fn new(key: Key, job: &Prepared, run: &Run, has_succeeded: bool) -> Self {
-        let attempt = run.id.attempt.as_ref();
+        let attempt = RunWork::of(&run.id).attempt.as_ref();
         let is_single_unit = !matches!(&key, Key::Job(id) if id.has_schedule_row());
         // Otherwise `run_due` would never end for a job that takes longer than its period.
         let is_last_of_pass = attempt

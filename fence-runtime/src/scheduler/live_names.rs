@@ -13,12 +13,8 @@ use super::{
 };
 use crate::{
     backend::live_names::{MOST_SIGHTINGS, Reporter},
-    model::lease::LeaseName,
-    plan::{
-        conflict::Sighting,
-        rules::{Rules, micros},
-        snapshot::Snapshot,
-    },
+    model::{lease::LeaseName, micros::micros},
+    plan::{conflict::Sighting, rules::Rules, snapshot::Snapshot},
     run::sightings,
 };
 

@@ -64,7 +64,8 @@ impl Pass {
 
     pub(super) fn note_attempt(&mut self, candidate: &mut Candidate<'_>, work_key: &str) {
         // The run does not need the set. While it shares it, the insert would copy the whole set.
-        candidate.job.pass = Some(InPass { start: self.start, attempted: Arc::default() });
+        candidate.job.scheduling.pass =
+            Some(InPass { start: self.start, attempted: Arc::default() });
         let job = candidate.key.job();
         Arc::make_mut(self.attempted.entry(job).or_default()).insert(work_key.to_owned());
         self.note_recovery();

@@ -22,7 +22,11 @@ use crate::{
         on_track::OnTrack,
         snapshot::{LeaseState, Snapshot},
     },
-    run::{acquire::batch::can_batch, prepared::Prepared, tracking::decide},
+    run::{
+        prepared::{Prepared, Scheduling},
+        start::can_batch,
+        tracking::decide,
+    },
     state::shared::{Shared, is_contention, is_lost_response},
 };
 
@@ -85,12 +89,14 @@ impl<'a> EventLoop<'a> {
         let on_track = item.on_track.take().filter(|_| !is_new && key.request().is_none());
         match item.factory.make(&self.shared, &self.reporting) {
             Ok((mut job, body)) => {
-                job.awaits_lists = awaits_lists;
-                job.is_registered = !is_new;
-                job.request = key.request().cloned();
-                job.listed_at = item.listed_at.map(NonZeroI64::get);
-                job.paused_name = self.polling.paused_name(&id.name);
-                job.pass = self.pass.as_ref().map(|pass| pass.of_job(&id));
+                job.scheduling = Scheduling {
+                    request: key.request().cloned(),
+                    paused_name: self.polling.paused_name(&id.name),
+                    listed_at: item.listed_at.map(NonZeroI64::get),
+                    pass: self.pass.as_ref().map(|pass| pass.of_job(&id)),
+                    awaits_lists,
+                    is_registered: !is_new,
+                };
                 Some(Candidate { key: key.clone(), job, body, is_new, on_track })
             }
             Err(error) => {

@@ -18,11 +18,11 @@ use super::{
 use crate::{
     error::Error,
     limits::LONGEST_NOTE,
+    model::micros::micros,
     order::Order,
     plan::{
         Step,
         amend::{Amendment, amend},
-        rules::micros,
         snapshot::{Snapshot, Target},
     },
     run::{log::EARLIER_HOLDER, tracking::plan_and_save},

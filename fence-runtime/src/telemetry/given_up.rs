@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, sync::watch};
 use tracing::{Span, error};
 
 use super::{Telemetry, mark_failed, reporting::Reporting};
-use crate::{model::lease::LeaseName, plan::rows::WorkRow};
+use crate::model::lease::LeaseName;
 
 const TARGET: &str = "fence_runtime::scheduler";
 /// Several, so that one call that hangs does not hold up the later events.
@@ -40,20 +40,6 @@ pub struct GivenUp {
 }
 
 impl GivenUp {
-    /// `row` has the outcome of the last attempt.
-    pub(crate) fn of(lease: &LeaseName, row: &WorkRow, reason: &str) -> Self {
-        let attempt = row.attempts.saturating_sub(row.unnumbered());
-        Self {
-            job: row.job.clone(),
-            lease: lease.clone(),
-            work_key: row.public_key().map(str::to_owned),
-            attempt: attempt.try_into().unwrap_or(u32::MAX),
-            error: row.outcome.clone().unwrap_or_default(),
-            reason: reason.to_owned(),
-            is_required: row.required,
-        }
-    }
-
     /// `error` is the event's, or a longer text of it.
     pub(crate) fn log(&self, error: &str, telemetry: &Telemetry) {
         let Self { job, lease, work_key, attempt, reason, is_required, .. } = self;

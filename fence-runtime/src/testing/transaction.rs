@@ -11,9 +11,9 @@ use crate::{
         work::Work,
     },
     run::{
-        acquire,
         error::RunError,
         prepared::{Caller, Prepared},
+        start,
     },
     tx::fenced::FencedTx,
 };
@@ -42,7 +42,7 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: FromFenceError>(
         Work::unnamed(),
         Caller::Run,
     )?;
-    let acquired = acquire::acquire(shared, &job);
+    let acquired = start::acquire(shared, &job);
     let holding = acquired.await.map_err(not_acquired)?;
     let ctx = FenceCtx::new(shared.clone(), holding.run().clone(), lease);
     let result = Box::pin(ctx.transaction(body)).await;

@@ -95,7 +95,7 @@ impl LentGuard {
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
             let run = ticket.run().clone();
-            run.id.late.has_receipts.store(true, SeqCst);
+            run.id.receipts.has_other_driver.store(true, SeqCst);
             let opening = options.opening(run.lease.settings.ttl, shared.isolation, true);
             admission::admit(shared, &mut ticket, &opening).await?;
             if let Some(loss) = shared.seen.earlier_loss(&run) {
@@ -206,7 +206,7 @@ impl Pending {
             is_confirmed: matches!(closure, Closure::Succeeded),
             is_dropped: matches!(closure, Closure::Dropped),
             cancelled_at: Arc::default(),
-            earlier: run.id.late.take_spent_receipts(),
+            earlier: run.id.receipts.take_spent(),
         };
         let failed = "the receipt could not be read";
         let look_up_once = || {
@@ -227,7 +227,7 @@ impl Pending {
         let mut late_error = None;
         match closure {
             // After any other end, a thread may still retry the guard, which the receipt prevents.
-            Closure::Succeeded => _ = run.id.late.spend_receipt(&self.tx_id),
+            Closure::Succeeded => _ = run.id.receipts.spend(&self.tx_id),
             Closure::Failed(error) => {
                 let error = format!("after the commit that completed the work: {error}");
                 late_error = Some(error_line(error, LONGEST_NOTE - "failed: …".len()));

@@ -153,7 +153,7 @@ impl FencedTransaction {
         }
         if end.lacks_response && (self.shared.receipts || lease.record().is_some()) {
             let step = lease.record().filter(|_| !self.shared.receipts);
-            let step = step.map(|record| (record.step.clone(), watch.session.clone()));
+            let step = step.map(|record| (record.find(&run.id), watch.session.clone()));
             let found = receipts::look_up(&self.shared, &run.id, &tx_id, step).await;
             end = outcome::after_lookup(end, found);
         } else if end.why == MAYBE_DEADLOCK {

@@ -1,12 +1,12 @@
 //! Looks up the outcome of a commit whose response was lost, by its receipt or its step's record.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::{
-    backend::{End, Identity, Values, receipts, steps},
+    backend::{End, Identity, List, Values, receipts},
     error::Error,
     limits::{LOOKUP_TIMEOUT, jittered},
     state::shared::Shared,
@@ -26,24 +26,25 @@ pub(super) enum Undecided {
 }
 
 /// Looks up how the fenced transaction `tx_id` ended. Its connection must be closed by then.
-/// Without a receipt, the lookup needs the name of its `step` and its server session.
+/// Without a receipt, the lookup needs the statements that find its `step`, and its server session.
 pub(crate) async fn look_up(
     shared: &Shared,
     id: &Identity,
     tx_id: &str,
-    step: Option<(Arc<str>, Values)>,
+    step: Option<(List, Values)>,
 ) -> End {
-    let look_up_once = || {
-        let args = (id.clone(), tx_id.to_owned(), step.clone());
-        shared.run_query(
-            "the receipt could not be read",
-            args,
-            |link, (id, tx_id, step)| match step {
-                Some((step, session)) => Box::pin(steps::look_up(link, id, step, tx_id, session)),
-                None => Box::pin(receipts::look_up(link, id, tx_id)),
-            },
-        )
-    };
+    let look_up_once =
+        || {
+            let args = (id.clone(), tx_id.to_owned(), step.clone());
+            shared.run_query("the receipt could not be read", args, |link, (id, tx_id, step)| {
+                match step {
+                    Some((find, session)) => {
+                        Box::pin(receipts::look_up_step(link, id, find, tx_id, session))
+                    }
+                    None => Box::pin(receipts::look_up(link, id, tx_id)),
+                }
+            })
+        };
     let why = match until_known(id, look_up_once).await {
         Ok(end) => return end,
         Err(Undecided::StillOpen) => {
@@ -58,7 +59,7 @@ pub(crate) async fn look_up(
 
 /// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.
 pub(super) async fn spend(shared: &Shared, id: &Identity, tx_id: &str) {
-    if id.late.spend_receipt(tx_id) >= SPENT_BATCH {
+    if id.receipts.spend(tx_id) >= SPENT_BATCH {
         shared.prune(id.clone(), |link, id| Box::pin(receipts::prune_spent(link, id))).await;
     }
 }

@@ -65,14 +65,12 @@ statements! {
         SELECT mark AS unused FROM {receipts}
         WHERE lease_name = $lease AND fence_token = $token AND mark = $unused";
 
-    /// This and the next follow the release. The work stays done.
+    /// Follows the release. The work stays done.
     NOTE_LATE_ERROR = "
         UPDATE {leases} SET outcome = 'failed: ' || $error
         WHERE lease_name = $lease AND owner_token = $owner";
 
-    LOG_LATE_ERROR = "
-        UPDATE {history} SET outcome = 'failed', detail = $error
-        WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
+
 }
 
 /// The test kit appends this to a guard. The server runs the query of such a cursor at COMMIT.
@@ -188,11 +186,7 @@ pub(super) async fn end_session(link: &mut Link<'_>, tx_id: &str, terminates: bo
 ///
 /// An `error` of the closure becomes the run's outcome, because some of its writes may be missing.
 pub(crate) fn release(id: &Identity, error: Option<&str>) -> List {
-    let values = values!(..id.values(), error: error.map(Note));
-    let has_history = id.attempt.as_ref().is_some_and(|attempt| attempt.history.is_some());
-    done::release(id).and_if(error.is_some(), &[NOTE_LATE_ERROR], &values).and_if(
-        error.is_some() && has_history,
-        &[LOG_LATE_ERROR],
-        &values,
-    )
+    let Some(error) = error else { return done::release(id) };
+    let values = values!(..id.values(), error: Note(error));
+    done::release(id).and(&[NOTE_LATE_ERROR], &values).then(id.bookkeeping.log_late_error(&values))
 }

@@ -2,15 +2,10 @@
 
 use sqlx::error::ErrorKind::{NotNullViolation, UniqueViolation};
 
-use super::{
-    history::FIND_SUCCESS,
-    leases::{self, RELEASE},
-    steps, transitions,
-};
+use super::leases::{self, RELEASE};
 use crate::{
-    backend::{Identity, Link, List, Note, Row, Values, is_executing, statements, values},
+    backend::{Identity, Link, List, Note, Values, is_executing, statements, values},
     model::run_end::outcome::SUCCEEDED,
-    plan::snapshot::Completion,
 };
 
 statements! {
@@ -30,12 +25,7 @@ statements! {
 
     FIND_DONE = "SELECT fence_token FROM {done} WHERE lease_name = $lease AND work_key = $work";
 
-    /// The newest records whose keys are times.
-    pub(super) READ_COMPLETIONS = "
-        SELECT work_key AS done_key, fence_token AS done_token, {micros done_at} AS done_us
-        FROM {done}
-        WHERE lease_name = $lease AND work_key < ':' AND work_key LIKE '____-__-__T__:__:__%'
-        ORDER BY work_key DESC LIMIT 200";
+
 }
 
 fn success(id: &Identity) -> Values {
@@ -53,23 +43,27 @@ pub(crate) fn complete(id: &Identity) -> List {
 /// Once this has committed, the work is done, whatever state its work row has. Its steps are
 /// deleted in the same commit, or a rerun would skip them.
 pub(crate) fn write_record(id: &Identity) -> List {
-    List::default().and_if(id.work.is_some(), &[RECORD_DONE], &success(id)).then(steps::prune(id))
+    List::default()
+        .and_if(id.work.is_some(), &[RECORD_DONE], &success(id))
+        .then(id.bookkeeping.after_record(id))
 }
 
 /// Releases the lease after a success, and deletes the work's row.
 pub(crate) fn release(id: &Identity) -> List {
-    release_logged(id).then(transitions::log_success(id))
+    release_logged(id).then(id.bookkeeping.log_success(id))
 }
 
 /// The same, if the history already has the success.
 pub(crate) fn release_logged(id: &Identity) -> List {
-    List::of(&[RELEASE], &success(id)).then(transitions::succeed(id))
+    List::of(&[RELEASE], &success(id)).then(id.bookkeeping.after_success(id))
 }
 
 /// The same as a transaction of its own, for a job that returned without `ctx.complete`. Returns
 /// whether this run has completed the work. It is safe to repeat.
 pub(crate) async fn record(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<bool> {
-    let list = List::of(&[RECORD_IF_HELD], &success(id)).then(steps::prune(id)).then(release(id));
+    let list = List::of(&[RECORD_IF_HELD], &success(id))
+        .then(id.bookkeeping.after_record(id))
+        .then(release(id));
     let Err(error) = link.write(list.durable(true)).await else { return Ok(true) };
     let kind = error.as_database_error().map(|error| error.kind());
     if !matches!(kind, Some(NotNullViolation | UniqueViolation)) {
@@ -90,20 +84,10 @@ pub(crate) async fn is_proven(
     id: &Identity,
     session: &Values,
 ) -> sqlx::Result<Option<bool>> {
-    let find = if id.work.is_some() {
-        FIND_DONE
-    } else if id.attempt.as_ref().is_some_and(|it| it.history.is_some()) {
-        FIND_SUCCESS
-    } else {
-        return Ok(Some(false));
-    };
+    let find = id.work.as_ref().map(|_| FIND_DONE).or_else(|| id.bookkeeping.find_success());
+    let Some(find) = find else { return Ok(Some(false)) };
     let has_ended = is_executing(link, session).await?.is_none();
     let found = link.read_primary(List::of(&[find], &success(id))).await?;
     let is_found = found.int("fence_token")? == Some(id.token.get());
     Ok((is_found || has_ended).then_some(is_found))
-}
-
-pub(super) fn decode(row: &Row) -> sqlx::Result<Completion> {
-    let (token, done_at) = (row.int("done_token")?, row.int("done_us")?);
-    Ok(Completion { key: row.text("done_key")?, token, done_at })
 }

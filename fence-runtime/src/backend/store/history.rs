@@ -28,6 +28,11 @@ statements! {
         UPDATE {history} SET detail = $detail
         WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
 
+    /// Follows the release. The work stays done.
+    pub(super) LOG_LATE_ERROR = "
+        UPDATE {history} SET outcome = 'failed', detail = $error
+        WHERE lease_name = $lease AND fence_token = $token AND id = $owner";
+
     pub(super) FIND_SUCCESS = "
         SELECT fence_token FROM {history} WHERE lease_name = $lease AND fence_token = $token
             AND id = $owner AND outcome = 'succeeded'";

@@ -1,7 +1,9 @@
 //! `fenced_job_receipts`: shows whether a transaction committed, when the response was lost.
 
 use super::leases::{self, READ_LEASE};
-use crate::backend::{End, Identity, Leases, Link, List, Statement, Values, statements, values};
+use crate::backend::{
+    End, Identity, Leases, Link, List, Statement, Values, is_executing, statements, values,
+};
 
 /// How many receipts one statement deletes.
 pub(crate) const PRUNE_BATCH_SIZE: u64 = 10_000;
@@ -57,16 +59,38 @@ pub(crate) async fn look_up(
     }))
 }
 
+/// The same for a transaction of a server `session` that has no receipt, but a step's record, which
+/// the statements `find` select.
+pub(crate) async fn look_up_step(
+    link: &mut Link<'_>,
+    id: &Identity,
+    find: &List,
+    tx_id: &str,
+    session: &Values,
+) -> sqlx::Result<Option<End>> {
+    // On SQLite, the write below waits for it.
+    let has_ended = link.dialect().has_one_writer() || is_executing(link, session).await?.is_none();
+    let found = link.write(find.clone().and(&[READ_LEASE], &id.values())).await?;
+    if found.text("mark")?.as_deref() == Some(tx_id) {
+        return leases::await_replication(link, &id.name).await.map(|()| Some(End::committed()));
+    }
+    // Without the lease, a successor or an operator may have replaced or deleted the record.
+    Ok(match leases::lease_in(&found)?.is_some_and(|it| it.is_of(id) && it.remaining_us > 0) {
+        true => has_ended.then(End::rolled_back),
+        false => Some(End::unknown("the response to COMMIT was lost, and then the lease", None)),
+    })
+}
+
 /// Deletes the receipts of these transactions of a run.
 pub(crate) fn deletion(id: &Identity, tx_ids: &[String]) -> List {
     let delete = |tx_id: &String| List::of(&[DELETE_RECEIPT], &values!(..id.values(), mark: tx_id));
     tx_ids.iter().map(delete).collect()
 }
 
-/// Deletes the run's [spent](crate::backend::lease::Late::spend_receipt) receipts, and returns how
+/// Deletes the run's [spent](crate::backend::lease::RunReceipts::spend) receipts, and returns how
 /// many.
 pub(crate) async fn prune_spent(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<u64> {
-    let list = deletion(id, &id.late.take_spent_receipts());
+    let list = deletion(id, &id.receipts.take_spent());
     Ok(link.write(list.durable(false)).await?.changed(DELETE_RECEIPT))
 }
 
@@ -75,7 +99,7 @@ pub(crate) async fn prune(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<u6
     let dialect = link.dialect();
     let values = values!(..id.values(), limit: PRUNE_BATCH_SIZE.cast_signed());
     // `PRUNE_RECEIPTS` cannot tell which receipts of guards are spent.
-    let mut guards = id.late.take_spent_receipts();
+    let mut guards = id.receipts.take_spent();
     guards.retain(|tx_id| tx_id.starts_with(GUARD_PREFIX));
     let list = deletion(id, &guards).and(&[dialect.prune_receipts()], &values);
     Ok(link.write(list).await?.changed(dialect.prune_receipts()))

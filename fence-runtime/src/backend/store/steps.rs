@@ -6,13 +6,10 @@
 
 use std::sync::Arc;
 
-use super::{
-    leases::{self, READ_LEASE},
-    transitions,
-};
+use super::{run_work::RunWork, transitions};
 use crate::{
     backend::{
-        Columns, End, Identity, Link, List, Row, Values, is_executing, statements, values,
+        Columns, Identity, Link, List, Row, StepRecord, Values, statements, values,
         values::SecretJson,
     },
     plan::{
@@ -80,7 +77,7 @@ statements! {
 }
 
 #[derive(Clone, Debug)]
-pub struct Record {
+pub(crate) struct Record {
     pub(crate) step: Arc<str>,
     pub(crate) ordinal: i64,
     /// The result or the cursor, as JSON.
@@ -96,9 +93,8 @@ pub struct Record {
     pub(crate) replaces: Option<String>,
 }
 
-impl Record {
-    /// What its fenced transaction writes before COMMIT.
-    pub(crate) fn write(&self, id: &Identity, tx_id: &str) -> List {
+impl StepRecord for Record {
+    fn write(&self, id: &Identity, tx_id: &str) -> List {
         let (result, cursor) = match self.batches {
             Some(_) => (None, Some(SecretJson(&self.value))),
             None => (Some(SecretJson(&self.value)), None),
@@ -116,6 +112,16 @@ impl Record {
             .and(&[RECORD_STEP], &values)
     }
 
+    fn take_updates(&mut self, id: &Identity) -> Option<List> {
+        Some(progress(id, self.new_backoff.take()?))
+    }
+
+    fn find(&self, id: &Identity) -> List {
+        List::of(&[READ_STEP], &values!(..of_work(id), step: self.step))
+    }
+}
+
+impl Record {
     fn decode(row: &Row) -> sqlx::Result<Self> {
         let batches = row.opt_int("batches")?;
         Ok(Self {
@@ -132,13 +138,13 @@ impl Record {
 }
 
 /// Makes the work's earlier failures stop counting.
-pub(crate) fn progress(id: &Identity, backoff: i64) -> List {
+fn progress(id: &Identity, backoff: i64) -> List {
     let values = values!(..of_work(id), new_version: new_version(), backoff: backoff);
     List::of(&[transitions::PROGRESS], &values)
 }
 
 fn of_work(id: &Identity) -> Values {
-    values!(..id.values(), key: id.work_key())
+    values!(..id.values(), key: RunWork::of(id).work_key(id))
 }
 
 /// Marks the run's work and returns its row and its records, or `None` if the run has lost its
@@ -149,8 +155,10 @@ pub(crate) async fn load(
     new: Option<&Arc<Attempt>>,
 ) -> sqlx::Result<Option<(WorkRow, Vec<Record>)>> {
     let values = of_work(id);
-    let is_rerun =
-        id.attempt.as_ref().is_some_and(|it| it.row().completion_key != it.row().work_key);
+    let is_rerun = RunWork::of(id)
+        .attempt
+        .as_ref()
+        .is_some_and(|it| it.row().completion_key != it.row().work_key);
     let list = List::of(&[LOCK_HELD], &values)
         .then(transitions::mark_steps(id, new))
         .and_if(is_rerun, &[FORGET_COMPLETED], &values)
@@ -190,30 +198,8 @@ pub(crate) async fn names(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<Ve
 
 /// For the transaction that completes the run.
 pub(super) fn prune(id: &Identity) -> List {
-    match id.has_steps() {
+    match RunWork::of(id).has_steps() {
         true => List::of(&[FORGET_STEPS], &of_work(id)),
         false => List::default(),
     }
-}
-
-/// How the transaction `tx_id` of a server `session` ended, or `None` if it may still be open.
-pub(crate) async fn look_up(
-    link: &mut Link<'_>,
-    id: &Identity,
-    step: &str,
-    tx_id: &str,
-    session: &Values,
-) -> sqlx::Result<Option<End>> {
-    // On SQLite, the write below waits for it.
-    let has_ended = link.dialect().has_one_writer() || is_executing(link, session).await?.is_none();
-    let values = values!(..of_work(id), step: step);
-    let found = link.write(List::of(&[READ_STEP, READ_LEASE], &values)).await?;
-    if found.text("mark")?.as_deref() == Some(tx_id) {
-        return leases::await_replication(link, &id.name).await.map(|()| Some(End::committed()));
-    }
-    // Without the lease, a successor or an operator may have replaced or deleted the record.
-    Ok(match leases::lease_in(&found)?.is_some_and(|it| it.is_of(id) && it.remaining_us > 0) {
-        true => has_ended.then(End::rolled_back),
-        false => Some(End::unknown("the response to COMMIT was lost, and then the lease", None)),
-    })
 }

@@ -13,11 +13,12 @@
 //! An operator's requests and dismissals change many rows at once, and are in
 //! [`admin::work`](crate::backend::admin::work).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{
     history::{self, LOG_CANCEL, LOG_NOTE, LOG_RELEASE, LOG_START, LOG_SUCCESS},
     leases::{pauses_in, read_pauses},
+    run_work::RunWork,
     schedules::{self, BACK_ON_TRACK},
 };
 use crate::{
@@ -92,7 +93,7 @@ statements! {
         INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
         WHERE {if_held} IS NOT NULL AND {if_saved} IS NOT NULL AND {is_not_done} AND {has_no_row}";
 
-    pub(super) START = "
+    pub(crate) START = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, job = $job, state = $state,
             cause = $cause, required = $required, has_scheduler = $has_scheduler,
             retention = $retention, first_due_at = $first_due_at, attempts = $attempts,
@@ -102,7 +103,7 @@ statements! {
             AND {if_saved} IS NOT NULL AND {is_not_done}";
 
     /// This and the next count an attempt that has read nothing: it needs a number in the history,
-    /// or it is late (see `Late`). Postponed `once` work gets its deadline, as it does from a plan.
+    /// or its run has started. Postponed `once` work gets its deadline, as it does from a plan.
     START_UNPLANNED = "
         UPDATE {work} SET first_due_at = COALESCE(first_due_at,
                 CASE WHEN kind = 'once' AND {is_postponed} THEN {now} + $longest_delay END),
@@ -309,8 +310,7 @@ pub(super) fn without_lease(
 }
 
 /// Follows the statements that acquire a lease. It is safe to repeat.
-pub(super) fn start(Claim { name, owner, attempt }: &Claim, holder: &str) -> List {
-    let Some(attempt) = attempt.as_deref() else { return List::default() };
+pub(super) fn start(Claim { name, owner, .. }: &Claim, attempt: &Attempt, holder: &str) -> List {
     let (Attempt { basis, changes, history, .. }, row) = (attempt, attempt.row());
     let base = values!(
         ..schedules::base(name, changes, holder, *history), owner: owner,
@@ -333,9 +333,13 @@ pub(super) fn start(Claim { name, owner, attempt }: &Claim, holder: &str) -> Lis
     list.and_if(history.is_some(), &[LOG_START], &values)
 }
 
-/// Stores a late (see `Late`) attempt, unless the run has lost its lease.
-pub(crate) async fn start_late(link: &mut Link<'_>, claim: &Claim) -> sqlx::Result<()> {
-    link.write(start(claim, "")).await.map(drop)
+/// Stores the attempt of a run that has started without one, unless the run has lost its lease.
+pub(crate) async fn start_late(
+    link: &mut Link<'_>,
+    claim: &Claim,
+    attempt: &Attempt,
+) -> sqlx::Result<()> {
+    link.write(start(claim, attempt, "")).await.map(drop)
 }
 
 /// The values of the statements that follow a start.
@@ -352,38 +356,32 @@ fn of_run(Claim { name, owner, .. }: &Claim, attempt: &Attempt) -> Values {
 /// attempt of work that has no row.
 #[cfg_attr(not(feature = "steps"), allow(dead_code))]
 pub(super) fn mark_steps(id: &Identity, new: Option<&Arc<Attempt>>) -> List {
-    let claim = Claim { attempt: new.cloned(), ..id.claim() };
-    let Some(attempt) = new.or(id.attempt.as_ref()) else { return List::default() };
-    start(&claim, "").and(&[MARK_STEPS], &of_run(&claim, attempt))
+    let claim = id.claim();
+    let Some(attempt) = new.or(RunWork::of(id).attempt.as_ref()) else { return List::default() };
+    let started = new.map(|new| start(&claim, new, "")).unwrap_or_default();
+    started.and(&[MARK_STEPS], &of_run(&claim, attempt))
 }
 
 /// For a transaction that holds the fence's lock, has released the lease, and completes the run.
-pub(super) fn succeed(id: &Identity) -> List {
-    List::from_iter(id.attempt.iter().chain(id.late.attempt.get()).map(|attempt| {
-        let values =
-            values!(..of_run(&id.claim(), attempt), token: id.token, outcome: Note(SUCCEEDED));
-        let is_continuous = attempt.row().kind == WorkKind::Continuous;
-        let end = if is_continuous { END_CONTINUOUS } else { COMPLETE };
-        let make_up = |key: &String| List::of(&[MAKE_UP], &values!(..values, work_key: key));
-        List::default()
-            .and_if(attempt.start.is_behind, &[BACK_ON_TRACK], &values)
-            .and(&[end], &values)
-            .then(attempt.start.made_up.iter().map(make_up).collect())
-    }))
+pub(super) fn succeed(id: &Identity, attempt: &Attempt) -> List {
+    let values = values!(..of_run(&id.claim(), attempt), token: id.token, outcome: Note(SUCCEEDED));
+    let is_continuous = attempt.row().kind == WorkKind::Continuous;
+    let end = if is_continuous { END_CONTINUOUS } else { COMPLETE };
+    let make_up = |key: &String| List::of(&[MAKE_UP], &values!(..values, work_key: key));
+    List::default()
+        .and_if(attempt.start.is_behind, &[BACK_ON_TRACK], &values)
+        .and(&[end], &values)
+        .then(attempt.start.made_up.iter().map(make_up).collect())
 }
 
 /// Ends the run's entry in the history. Nothing else changes that row while the lease is held.
-pub(crate) fn log_success(id: &Identity) -> List {
-    let attempt = id.attempt.as_ref().or(id.late.attempt.get());
-    let Some(history) = attempt.and_then(|it| it.history) else { return List::default() };
-    let note = id.late.unused_steps.note();
+pub(super) fn log_success(id: &Identity, history: Duration, note: Option<String>) -> List {
     let values = values!(..id.values(), history: history, detail: note.as_deref().map(Note));
     List::of(&[LOG_SUCCESS], &values).and_if(note.is_some(), &[LOG_NOTE], &values)
 }
 
 /// Follows the statements that release a lease. There is no `end` if the job never started.
-pub(super) fn after_release(claim: &Claim, end: Option<&RunEnd>) -> List {
-    let Some(attempt) = claim.attempt.as_deref() else { return List::default() };
+pub(super) fn after_release(claim: &Claim, attempt: &Attempt, end: Option<&RunEnd>) -> List {
     let (row, outcome) = (attempt.row(), end.map(|end| end.outcome.as_str()));
     let mut parts = outcome.unwrap_or("dropped: the job was not started").splitn(2, ": ");
     let version = attempt.released_version;

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     model::{
+        completion::Completion,
         run_end::outcome::POSTPONED,
         status_names::{RequestKind, UnfinishedCause},
         work::Work,
@@ -21,7 +22,7 @@ use crate::{
         rows::{JobState, WorkKind, WorkRow, WorkState},
         rules::{Caller, Rules},
         schedule::plan_schedule,
-        snapshot::{Completion, Snapshot},
+        snapshot::Snapshot,
         unit::{plan_request, plan_unit},
     },
 };

@@ -2,11 +2,11 @@
 
 use super::table::show;
 use crate::{
-    model::period::Times,
+    model::{completion::Completion, period::Times},
     plan::{
         changes::{Changes, Transition},
         rows::{NameRow, ScheduleRow, Span, WorkRow, WorkState},
-        snapshot::{Completion, Details, LeaseState, Snapshot},
+        snapshot::{Details, LeaseState, Snapshot},
     },
 };
 

@@ -2,17 +2,16 @@
 
 use tokio::time::Instant;
 
-use super::won::Won;
+use super::{request::Request, won::Won};
 use crate::{
     backend::{AcquireResponse, Claim},
     error::Error,
     limits::LONGEST_NOTE,
-    model::run_end::outcome::{LOST, POSTPONED, SUCCEEDED},
-    plan::snapshot::Completion,
-    run::{
-        error::{Contended, NotDue, Superseded},
-        prepared::Prepared,
+    model::{
+        completion::Completion,
+        run_end::outcome::{LOST, POSTPONED, SUCCEEDED},
     },
+    run::error::{Contended, NotDue, Superseded},
     text::excerpt,
 };
 
@@ -24,21 +23,20 @@ pub(super) struct Sent<'a> {
     pub(super) floor: i64,
     /// The response to an earlier try with this owner token was lost.
     pub(super) follows_lost_try: bool,
-    /// A schedule has chosen the work, and may have other work if this is done.
-    pub(super) is_scheduled: bool,
+    /// See [`Request::has_alternatives`].
+    pub(super) has_alternatives: bool,
 }
 
 impl<'a> Sent<'a> {
-    pub(super) fn now(job: &Prepared, claim: &'a Claim) -> Self {
-        let has_schedule = claim.attempt.as_ref().is_some_and(|it| it.row().schedule_id.is_some());
-        let is_scheduled = has_schedule && job.request.is_none();
-        Self { claim, at: Instant::now(), floor: 0, follows_lost_try: false, is_scheduled }
+    pub(super) fn now(request: &Request, claim: &'a Claim) -> Self {
+        let has_alternatives = request.has_alternatives;
+        Self { claim, at: Instant::now(), floor: 0, follows_lost_try: false, has_alternatives }
     }
 }
 
 /// Why a try starts no run.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     /// Another run has the lease. `may_be_stalled`: it has expired, and a transaction of its owner
     /// may be keeping the row locked.
     Held {
@@ -75,7 +73,7 @@ pub(super) fn classify(sent: &Sent<'_>, response: AcquireResponse) -> Result<Won
     if let Some(token) = response.done_token {
         let key = response.work.unwrap_or_default();
         let completion = Completion { key, token, done_at: response.done_at_us.unwrap_or(0) };
-        if sent.is_scheduled && !is_ours {
+        if sent.has_alternatives && !is_ours {
             return Err(Refusal::Outdated(Some(completion)));
         }
         return Err(Refusal::Done { completion, holds_lease: is_ours });
@@ -102,48 +100,41 @@ pub(super) fn classify(sent: &Sent<'_>, response: AcquireResponse) -> Result<Won
         let may_be_stalled = row.may_be_blocked();
         return Err(Refusal::Held { contended, sent: sent.at, may_be_stalled });
     }
-    let is_attempt_missing = sent.claim.attempt.is_some() && response.attempt.is_none();
+
     Ok(Won {
         token: row.token,
         remaining: row.remaining(),
         acquired_at: row.acquired_at_us,
         follows_lost_run: row.outcome.as_deref() == Some(LOST),
         may_follow_sessions: !matches!(row.outcome.as_deref(), None | Some(SUCCEEDED | POSTPONED)),
-        is_outdated: response.is_held_back || is_attempt_missing,
+
         work_key: response.work,
-        attempt: response.attempt,
-        has_earlier_steps: response.has_earlier_steps,
+        start: response.start,
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        backend::LeaseRow,
-        model::lease::OwnerToken,
-        plan::{
-            attempt::{Attempt, Basis},
-            rows::WorkRow,
-        },
-    };
+    use crate::{backend::LeaseRow, model::lease::OwnerToken};
 
-    /// Starts from a planned attempt that has won token 8 above the floor 7.
+    /// Starts from a try that has won token 8 above the floor 7.
     fn classified(
         change: impl FnOnce(&mut Sent<'_>, &mut AcquireResponse),
     ) -> Result<Won, Refusal> {
-        let attempt = Some(Attempt::unplanned(Basis::New, WorkRow::default(), None).into());
-        let claim = Claim { name: "lease".parse().unwrap(), owner: OwnerToken::fresh(), attempt };
+        let bookkeeping = std::sync::Arc::new(());
+        let claim =
+            Claim { name: "lease".parse().unwrap(), owner: OwnerToken::fresh(), bookkeeping };
         let mut sent = Sent {
             claim: &claim,
             at: Instant::now(),
             floor: 7,
             follows_lost_try: false,
-            is_scheduled: false,
+            has_alternatives: false,
         };
         let owner = claim.owner.to_string();
         let row = LeaseRow { owner, token: 8, remaining_us: 30, ..LeaseRow::default() };
-        let mut response = AcquireResponse { row, attempt: Some(1), ..AcquireResponse::default() };
+        let mut response = AcquireResponse { row, ..AcquireResponse::default() };
         change(&mut sent, &mut response);
         classify(&sent, response)
     }
@@ -159,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_owner_token_decides_who_has_the_lease() {
-        assert!(matches!(classified(|_, _| ()), Ok(Won { token: 8, is_outdated: false, .. })));
+        assert!(matches!(classified(|_, _| ()), Ok(Won { token: 8, .. })));
         assert!(matches!(refused(|_, _| ()), Refusal::Held { may_be_stalled: false, .. }));
     }
 
@@ -173,17 +164,11 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_whose_work_may_not_start_is_outdated() {
-        assert!(classified(|_, response| response.attempt = None).unwrap().is_outdated);
-        assert!(classified(|_, response| response.is_held_back = true).unwrap().is_outdated);
-    }
-
-    #[test]
     fn done_work_ends_a_run_unless_its_schedule_may_have_more() {
         let once = refused(|_, response| response.done_token = Some(3));
         assert!(matches!(once, Refusal::Done { holds_lease: false, .. }));
         let scheduled = |sent: &mut Sent<'_>, response: &mut AcquireResponse| {
-            sent.is_scheduled = true;
+            sent.has_alternatives = true;
             response.done_token = Some(3);
         };
         assert!(matches!(refused(scheduled), Refusal::Outdated(Some(Completion { token: 3, .. }))));

@@ -1,11 +1,12 @@
 //! How a run gets its lease. It tries until it has the lease, is refused, or its `wait` is over.
 //!
-//! One try has these stages:
+//! The caller makes a [`Request`] for each try, and an [`Acquisition`] decides whether another
+//! follows. One try has these stages:
 //!
 //! | file | stage |
 //! |---|---|
 //! | [`generation`](super::generation) | records the job's generation, if it has one |
-//! | [`intent`] | reads the job's rows, if it has any, and chooses the work |
+
 //! | [`query`] | sends the acquire, which raises the token if the lease is free |
 //! | [`classify`] | decides what the response means, without I/O |
 //! | [`won`] | starts to renew a lease that was acquired |
@@ -14,24 +15,30 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::FutureExt;
 use tokio::{
     task::yield_now,
     time::{Instant, timeout},
 };
 use tracing::{debug, trace, warn};
 
-use self::{classify::Refusal, intent::Intent};
+use self::owner::PendingOwner;
+pub(crate) use self::{
+    classify::Refusal,
+    request::Request,
+    won::{Acquired, Won},
+};
 use crate::{
     backend::Dialect,
     error::{Error, ErrorKind},
     limits::{RUN_RELEASE_TIMEOUT, jittered},
-    model::lease::LeaseName,
-    plan::snapshot::Completion,
+    model::{
+        completion::Completion,
+        lease::{LeaseName, OwnerToken, Settings},
+    },
     run::{
-        error::{Contended, Done, NotDue, NotStarted, RunError},
-        generation::Takeover,
-        prepared::Prepared,
+        error::{Contended, Done, NotStarted, RunError},
+        generation::{Generation, Takeover},
         waiting::{WAITING_INTERVAL, Waiting},
     },
     run_state::loss::Loss,
@@ -44,107 +51,88 @@ use crate::{
 
 pub(crate) mod batch;
 mod classify;
-mod intent;
+mod owner;
 mod query;
+mod request;
 mod won;
 
 /// Log filters name this target, so it does not follow the module path.
-const TARGET: &str = "fence_runtime::acquire";
+pub(crate) const TARGET: &str = "fence_runtime::acquire";
 
 /// How long an acquire whose connection failed is retried, even in a run that does not wait.
 const LOST_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(2);
 const LOST_ACQUIRE_DELAY: Duration = Duration::from_millis(100);
 
-/// How often a run plans again because the state changed, before it reports that nothing is due.
-const MOST_PLANS: usize = 200;
-
-pub(crate) fn acquire<'a>(
-    shared: &'a Arc<Shared>,
-    job: &'a Prepared,
-) -> BoxFuture<'a, Result<Holding, NotStarted>> {
-    Box::pin(async move {
-        let mut acquisition = Acquisition::new(shared, job);
-        while !shared.stopping.has_begun() {
-            let floor = acquisition.floor();
-            let delay = match acquisition.try_once(floor).await {
-                Ok(Ok(holding)) => return acquisition.finish(holding).await,
-                Ok(Err(refusal)) => acquisition.after_refusal(refusal, floor).await?,
-                Err(error) => acquisition.after_error(error.of_lease(&job.name), floor)?,
-            };
-            if !delay.is_zero() {
-                let _ = timeout(delay, shared.stopping.begun()).await;
-            }
-        }
-        if let Some(takeover) = acquisition.pending_takeover() {
-            takeover.warn_of_shutdown();
-        }
-        // A loop that begins one run after another would otherwise never let go of its thread.
-        yield_now().await;
-        Err(shutting_down(&job.name))
-    })
-}
-
 /// The delay before the next try, or why there is none.
-type Retry = Result<Duration, NotStarted>;
+pub(crate) type Retry = Result<Duration, NotStarted>;
 
 /// What a run remembers from one try to the next.
-struct Acquisition<'a> {
-    shared: &'a Arc<Shared>,
-    job: &'a Prepared,
-    intent: Intent<'a>,
+pub(crate) struct Acquisition<'a> {
+    shared: &'a Shared,
+    lease: &'a LeaseName,
+    /// The job's name in metrics.
+    job: &'a Arc<str>,
+    owner: PendingOwner<'a>,
     takeover: Option<Takeover<'a>>,
     waiting: Waiting,
-    /// The completion records that earlier tries have found, and that a plan may not read.
-    completions: Vec<Completion>,
-    outdated_plans: usize,
     failing_since: Option<Instant>,
 }
 
 impl<'a> Acquisition<'a> {
-    fn new(shared: &'a Arc<Shared>, job: &'a Prepared) -> Self {
+    pub(crate) fn new(
+        shared: &'a Shared,
+        lease: &'a LeaseName,
+        job: &'a Arc<str>,
+        settings: Settings,
+    ) -> Self {
         Self {
             shared,
+            lease,
             job,
-            intent: Intent::new(&shared.keeper, job),
-            takeover: Takeover::new(shared, job),
-            waiting: Waiting::new(job.settings.wait),
-            completions: Vec::new(),
-            outdated_plans: 0,
+            owner: PendingOwner::new(&shared.keeper, lease, settings),
+            takeover: Takeover::new(shared, lease, &settings),
+            waiting: Waiting::new(settings.wait),
             failing_since: None,
         }
     }
 
+    /// The owner token of the next try, and of earlier ones whose response was lost.
+    pub(crate) fn owner_token(&self) -> OwnerToken {
+        self.owner.claim.owner
+    }
+
     /// The new token must be above this one. After a lost response it is the floor of that try,
     /// because a higher token that this process has seen since may be this run's own.
-    fn floor(&self) -> i64 {
-        let highest_seen = || self.shared.seen.highest_token(&self.job.name);
-        self.intent.floor_of_lost_try.unwrap_or_else(highest_seen)
+    pub(crate) fn floor(&self) -> i64 {
+        let highest_seen = || self.shared.seen.highest_token(self.lease);
+        self.owner.floor_of_lost_try.unwrap_or_else(highest_seen)
     }
 
-    async fn try_once(&mut self, floor: i64) -> Result<Result<Holding, Refusal>, Error> {
-        if let Some(takeover) = &mut self.takeover
-            && let Some(superseded) = takeover.record().await?
-        {
-            return Ok(Err(Refusal::Superseded(superseded)));
+    /// Precedes each try.
+    pub(crate) async fn record_generation(&mut self) -> Result<Generation, Error> {
+        match &mut self.takeover {
+            Some(takeover) => takeover.record().await,
+            None => Ok(Generation::Current),
         }
-        let must_read = self.outdated_plans > 0;
-        if let Err(refusal) = self.intent.plan(self.shared, &self.completions, must_read).await? {
-            return Ok(Err(refusal));
-        }
+    }
 
-        self.intent.may_hold_lease = true;
-        let response = query::send(self.shared, &self.intent, floor).await;
-        self.intent.may_hold_lease =
+    pub(crate) async fn try_once(
+        &mut self,
+        request: Request,
+        floor: i64,
+    ) -> Result<Result<Acquired, Refusal>, Error> {
+        self.owner.claim.bookkeeping = request.bookkeeping.clone();
+        self.owner.may_hold_lease = true;
+        let response = query::send(self.shared, &self.owner, request, floor).await;
+        self.owner.may_hold_lease =
             response.as_ref().is_err_and(|it| may_have_acquired(self.shared.dialect(), it));
-        Ok(match response? {
-            Ok(held) => held.confirm().await.ok_or(Refusal::Outdated(None)),
-            Err(refusal) => Err(refusal),
-        })
+        response
     }
 
-    async fn finish(&mut self, holding: Holding) -> Result<Holding, NotStarted> {
+    /// Waits until the job may start.
+    pub(crate) async fn finish(&mut self, holding: Holding) -> Result<Holding, NotStarted> {
         // From here on `holding` releases the lease, also if a lost try has acquired it.
-        self.intent.floor_of_lost_try = None;
+        self.owner.floor_of_lost_try = None;
         let run = holding.run();
         self.shared.seen.note_token(&run.id.name, run.id.token.get());
         if self.shared.seen.is_outdated(&run.id) {
@@ -163,7 +151,7 @@ impl<'a> Acquisition<'a> {
             self.await_workers(run).boxed().await?;
         }
         if self.shared.stopping.has_begun() {
-            return Err(shutting_down(&self.job.name));
+            return Err(shutting_down(self.lease));
         }
         Ok(())
     }
@@ -171,7 +159,7 @@ impl<'a> Acquisition<'a> {
     /// On Citus, the previous owner's last commit may not have reached its workers yet.
     async fn await_workers(&self, run: &Run) -> Result<(), NotStarted> {
         const FAILED: &str = "the job was not started";
-        let lease = &self.job.name;
+        let lease = self.lease;
         tokio::select! {
             biased;
             () = self.shared.stopping.begun() => return Err(shutting_down(lease)),
@@ -192,18 +180,22 @@ impl<'a> Acquisition<'a> {
         Err(RunError::Fence(error))
     }
 
-    async fn after_refusal(&mut self, refusal: Refusal, floor: i64) -> Retry {
-        let lease = &self.job.name;
+    pub(crate) async fn after_refusal(&mut self, refusal: Refusal, floor: i64) -> Retry {
+        let lease = self.lease;
         match refusal {
             Refusal::Held { contended, sent, .. } => self.after_contention(contended, sent, floor),
-            Refusal::Outdated(completion) => self.after_outdated_plan(completion),
+            Refusal::Outdated(_) => {
+                // The next try is for other work, so it needs another owner token.
+                self.owner = PendingOwner::new(&self.shared.keeper, lease, self.owner.settings);
+                Ok(Duration::ZERO)
+            }
             Refusal::OtherGeneration => Ok(Duration::ZERO),
             Refusal::SetBack { next } => {
-                self.shared.telemetry.token_set_back(&self.job.policy.job);
+                self.shared.telemetry.token_set_back(self.job);
                 Err(RunError::Fence(token_set_back(lease, next, floor)))
             }
             Refusal::InvalidToken(error) => {
-                self.intent.may_hold_lease = true;
+                self.owner.may_hold_lease = true;
                 Err(RunError::Fence(error.of_lease(lease)))
             }
             Refusal::Superseded(superseded) => {
@@ -219,7 +211,7 @@ impl<'a> Acquisition<'a> {
                 Err(RunError::NotDue(not_due))
             }
             Refusal::Done { completion, holds_lease } => {
-                self.intent.may_hold_lease |= holds_lease;
+                self.owner.may_hold_lease |= holds_lease;
                 self.end_takeover().await;
                 let done = done(lease, completion);
                 debug!(target: TARGET, "{done}");
@@ -231,14 +223,14 @@ impl<'a> Acquisition<'a> {
     fn after_contention(&mut self, contended: Contended, sent: Instant, floor: i64) -> Retry {
         let Contended { lease, fence_token: token, holder, .. } = &contended;
         if *token < floor {
-            self.shared.telemetry.token_set_back(&self.job.policy.job);
+            self.shared.telemetry.token_set_back(self.job);
             let message = "the holder's fencing token is below one seen earlier; after a restore \
                            or a failover, see `fence_runtime::manual::incidents`";
             warn!(target: TARGET, %lease, token, before = floor, holder, "{message}");
         }
         self.failing_since = None;
         self.shared.seen.note_token(lease, *token);
-        if let Some(floor) = &mut self.intent.floor_of_lost_try {
+        if let Some(floor) = &mut self.owner.floor_of_lost_try {
             *floor = (*floor).max(*token);
         }
         if let Some(takeover) = self.pending_takeover() {
@@ -252,23 +244,11 @@ impl<'a> Acquisition<'a> {
         Err(RunError::Contended(contended))
     }
 
-    fn after_outdated_plan(&mut self, completion: Option<Completion>) -> Retry {
-        self.completions.extend(completion);
-        self.intent = Intent::new(&self.shared.keeper, self.job);
-        self.outdated_plans += 1;
-        // A request may have been withdrawn, which its scheduler finds out.
-        if self.outdated_plans < MOST_PLANS && self.job.request.is_none() {
-            return Ok(Duration::ZERO);
-        }
-        let lease = self.job.name.clone();
-        Err(RunError::NotDue(NotDue { lease, due_in: Some(Duration::ZERO), is_given_up: false }))
-    }
-
-    fn after_error(&mut self, error: Error, floor: i64) -> Retry {
+    pub(crate) fn after_error(&mut self, error: Error, floor: i64) -> Retry {
         let dialect = self.shared.dialect();
         let is_lost = is_lost_response(dialect, &error);
         if is_lost {
-            self.intent.floor_of_lost_try.get_or_insert(floor);
+            self.owner.floor_of_lost_try.get_or_insert(floor);
         }
         let is_first = self.failing_since.is_none();
         let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
@@ -282,10 +262,20 @@ impl<'a> Acquisition<'a> {
             return Err(RunError::Fence(error));
         };
         if is_first {
-            let lease = &self.job.name;
+            let lease = self.lease;
             warn!(target: TARGET, %lease, %error, "the lease could not be acquired; retrying");
         }
         Ok(jittered(delay))
+    }
+
+    /// The error of a run that a shutdown has kept from its next try.
+    pub(crate) async fn abandon(&mut self) -> NotStarted {
+        if let Some(takeover) = self.pending_takeover() {
+            takeover.warn_of_shutdown();
+        }
+        // A loop that begins one run after another would otherwise never let go of its thread.
+        yield_now().await;
+        shutting_down(self.lease)
     }
 
     fn pending_takeover(&mut self) -> Option<&mut Takeover<'a>> {
@@ -322,7 +312,7 @@ fn is_closed(error: &Error) -> bool {
     matches!(error.as_sqlx(), Some(sqlx::Error::PoolClosed))
 }
 
-pub(super) fn shutting_down<E>(lease: &LeaseName) -> RunError<E> {
+pub(crate) fn shutting_down<E>(lease: &LeaseName) -> RunError<E> {
     let message = "the fence is shutting down, so the job was not started";
     RunError::ShuttingDown(Error::new(ErrorKind::ShuttingDown, message).of_lease(lease))
 }

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     classify::{Refusal, Sent, classify},
-    intent::Intent,
+    owner::PendingOwner,
+    request::Request,
     won::Acquired,
 };
 use crate::{
@@ -12,7 +13,8 @@ use crate::{
     error::Error,
     keeper::Keeper,
     limits::LONGEST_NOTE,
-    run::{error::Contended, prepared::Prepared},
+    model::lease::Settings,
+    run::error::Contended,
     state::shared::Shared,
     text::excerpt,
 };
@@ -24,11 +26,10 @@ type Response = Result<Acquired, Refusal>;
 /// It owns its values, because it continues in the background if its caller is dropped. A lease
 /// that it acquires then is released at once.
 struct Query {
-    job: Prepared,
+    request: Request,
+    settings: Settings,
     claim: Claim,
     floor: i64,
-    pause_of: Arc<str>,
-    checks_row: bool,
     follows_lost_try: bool,
     holder: String,
     keeper: Keeper,
@@ -36,7 +37,8 @@ struct Query {
 
 pub(super) async fn send(
     shared: &Shared,
-    intent: &Intent<'_>,
+    owner: &PendingOwner<'_>,
+    request: Request,
     floor: i64,
 ) -> Result<Response, Error> {
     if shared.pool.is_closed() {
@@ -44,12 +46,12 @@ pub(super) async fn send(
         return Err(Error::database(FAILED, sqlx::Error::PoolClosed));
     }
     let query = Arc::new(Query {
-        job: intent.job.clone(),
-        claim: intent.claim.clone(),
+        request,
+        settings: owner.settings,
+        claim: owner.claim.clone(),
         floor,
-        pause_of: intent.pause_of.clone(),
-        checks_row: intent.checks_row,
-        follows_lost_try: intent.floor_of_lost_try.is_some(),
+
+        follows_lost_try: owner.floor_of_lost_try.is_some(),
         holder: shared.holder.clone(),
         keeper: shared.keeper.clone(),
     });
@@ -58,12 +60,12 @@ pub(super) async fn send(
 
 impl Query {
     async fn run(&self, link: &mut Link<'_>) -> sqlx::Result<Response> {
-        let Self { job, claim, floor, holder, pause_of, .. } = self;
+        let Self { request, settings, claim, floor, holder, .. } = self;
         let follows_lost_try = self.follows_lost_try;
-        let sent = Sent { floor: *floor, follows_lost_try, ..Sent::now(job, claim) };
-        let work = job.query(claim.attempt.as_deref());
-        let checks = (work.as_ref(), self.checks_row);
-        let acquire = leases::acquire(link, claim, *floor, &job.settings, holder, pause_of, checks);
+        let sent = Sent { floor: *floor, follows_lost_try, ..Sent::now(request, claim) };
+        let Request { pause_of, work, .. } = request;
+        let acquire =
+            leases::acquire(link, claim, *floor, settings, holder, pause_of, work.as_ref());
         let response = match acquire.await {
             Ok(response) => response,
             Err(error) => return self.explain_error(link, &sent, error).await.map(Err),
@@ -78,7 +80,7 @@ impl Query {
                 if follows_lost_try {
                     leases::await_replication(link, &claim.name).await?;
                 }
-                Ok(won.hold(job, &sent, &self.keeper).map_err(Refusal::InvalidToken))
+                Ok(won.hold(request, *settings, &sent, &self.keeper).map_err(Refusal::InvalidToken))
             }
             Err(refusal) => {
                 if matches!(refusal, Refusal::Held { may_be_stalled: true, .. }) {
@@ -109,7 +111,7 @@ impl Query {
     }
 
     async fn explain_missing_row(&self, link: &mut Link<'_>) -> sqlx::Result<Refusal> {
-        if let Some(generation) = self.job.settings.generation {
+        if let Some(generation) = self.settings.generation {
             let recorded = generations::read(link, &self.claim.name).await?;
             if recorded.is_none_or(|recorded| recorded.generation != generation) {
                 return Ok(Refusal::OtherGeneration);

@@ -2,8 +2,10 @@ use std::{env, process::Command, thread};
 
 use crate::{
     backend::Identity,
-    model::lease::{FenceToken, LeaseName, OwnerToken},
-    plan::attempt::RunInfo,
+    model::{
+        lease::{FenceToken, LeaseName, OwnerToken},
+        run_info::RunInfo,
+    },
     run_state::{shared::SharedState, transitions::VARIABLE, *},
     telemetry::Telemetry,
 };
@@ -16,8 +18,8 @@ fn commits_without_admission() {
         owner: OwnerToken::fresh(),
         token: FenceToken::from_database(1).unwrap(),
         work: None,
-        attempt: None,
-        late: Default::default(),
+        bookkeeping: Arc::new(()),
+        receipts: Default::default(),
     };
     let shared = SharedState::new(&id, &RunInfo::default(), Telemetry::default());
     let mut tx = shared.update(|state| state.issue(Stage::Wanted));

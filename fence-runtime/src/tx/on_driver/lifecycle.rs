@@ -56,7 +56,12 @@ impl Lifecycle {
         options: TxOptions,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            ticket.run().id.late.has_receipts.store(true, std::sync::atomic::Ordering::SeqCst);
+            ticket
+                .run()
+                .id
+                .receipts
+                .has_other_driver
+                .store(true, std::sync::atomic::Ordering::SeqCst);
             let opening = options.opening(ticket.run().lease.settings.ttl, shared.isolation, true);
             admission::admit(shared, &mut ticket, &opening).await?;
             let channel = Channel::new(shared, ticket.run());
@@ -248,7 +253,8 @@ impl Commit {
     fn start_report(&mut self) -> Option<ToTheEnd<Result<(), Error>>> {
         let lifecycle = self.lifecycle.take()?;
         let end = std::mem::replace(&mut self.end, End::rolled_back());
-        Some(ToTheEnd::new(self.runtime.clone(), lifecycle.report(end, self.lease.clone())))
+        let lease = std::mem::replace(&mut self.lease, LeaseAfter::Released);
+        Some(ToTheEnd::new(self.runtime.clone(), lifecycle.report(end, lease)))
     }
 }
 
