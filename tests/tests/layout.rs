@@ -164,7 +164,8 @@ fn statement_names_are_unique_on_each_database() {
                 let block: TokenStream = block.split_once("\n}").unwrap().0.parse().unwrap();
                 for token in block.into_iter().filter(|it| matches!(it, TokenTree::Ident(_))) {
                     let name = token.to_string();
-                    assert!(name == "pub" || names.insert(name), "{token} in {}", file.display());
+                    let is_statement = name.starts_with(char::is_uppercase);
+assert!(!is_statement || names.insert(name), "{token} in {}", file.display());
                 }
             }
         }

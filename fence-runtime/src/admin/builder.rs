@@ -1,4 +1,4 @@
-//! Builds an [`Admin`] without a fence.
+//! Makes an [`Admin`], from a fence or without one.
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
@@ -18,6 +18,23 @@ use crate::{
 pub struct AdminBuilder<DB: Backend> {
     fence: FenceBuilder<DB>,
     actor: Option<String>,
+}
+
+/// # Status, history and retries
+impl<DB: Backend> Fence<DB> {
+    /// Returns the operator's API over this fence's tables and connections.
+    #[must_use]
+    pub fn admin(&self) -> Admin<DB> {
+        Admin {
+            connections: self.shared.connections.clone(),
+            tables: self.shared.tables.clone(),
+            fence: Some(self.shared.clone()),
+            actor: self.shared.holder.as_str().into(),
+            grace_period: DEFAULT_GRACE_PERIOD,
+            hung_after: DEFAULT_HUNG_AFTER,
+            database: PhantomData,
+        }
+    }
 }
 
 impl<DB: Backend> Admin<DB> {

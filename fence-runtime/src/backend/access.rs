@@ -3,7 +3,6 @@
 use super::{
     Conn, Link, Tables, fetch,
     format::Format,
-    handover,
     objects::{self, TABLES},
     schema_errors::{MIGRATE, missing_table, wrong},
     statement::Syntax,
@@ -49,9 +48,7 @@ pub(crate) async fn check(conn: &mut Conn, tables: &Tables, role: Role) -> Resul
 /// The start-up check of an [`Admin`](crate::Admin) without a fence.
 pub(crate) async fn check_reader(conn: &mut Conn, tables: &Tables) -> Result<(), Error> {
     Format::read(conn, tables).await.map_err(not_checked)?.verify(tables)?;
-    check(conn, tables, Role::Reader).await?;
-    let link = &mut Link { conn, session: &mut *tables.setup_session(), tables };
-    handover::progress(link).await.map_err(not_checked)??.require_finished()
+    check(conn, tables, Role::Reader).await
 }
 
 /// An operator's action must not take effect if it cannot be recorded.
@@ -124,6 +121,6 @@ pub(crate) async fn grant(conn: &mut Conn, tables: &Tables, role: Role) -> sqlx:
     Ok(Vec::from_iter(all.map(|it| format!("GRANT {it} TO {login};"))).join(" "))
 }
 
-fn not_checked(error: sqlx::Error) -> Error {
+pub(crate) fn not_checked(error: sqlx::Error) -> Error {
     Error::database("could not check fence's tables", error)
 }

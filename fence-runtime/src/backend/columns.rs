@@ -1,7 +1,7 @@
 //! Maps the row types of [`plan::rows`](crate::plan::rows) to their columns, which have the names
 //! of their fields.
 
-use super::{Dialect, Note, Row, Values, response::invalid, values};
+use super::{Dialect, Note, Row, Values, response::invalid, values, values::parameters};
 use crate::{
     model::status_names::{RequestKind, UnfinishedCause},
     plan::rows::{JobState, NameRow, ScheduleRow, Span, SpanKind, WorkKind, WorkRow, WorkState},
@@ -82,6 +82,13 @@ macro_rules! readers {
             }
         }
     )+};
+}
+
+parameters! {
+    JobState => Key(|it| it.as_str().into()),
+    WorkState => Key(|it| it.as_str().into()),
+    WorkKind => Key(|it| it.as_str().into()),
+    SpanKind => Key(|it| it.as_str().into()),
 }
 
 // A word that this release does not know must not fail a query over many jobs.

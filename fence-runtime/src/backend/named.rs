@@ -2,8 +2,8 @@
 //!
 //! In a statement, `$name` is a parameter. Braces are filled in once for each fence: `{leases}` is
 //! a table, `{micros x}` and `{bytes x}` read a column, `{rule_of x}` names the lease row that
-//! pauses a job, and `{lease_key}` is [`Sql::LEASE_KEY`]. The rest are the shared parts of
-//! statements in [`store::fragments`], or are [`Sql::WORDS`].
+//! pauses a job, and `{lease_key}` is [`Sql::LEASE_KEY`]. The rest are [`Fragments`], or
+//! [`Sql::words`].
 
 use std::{
     collections::HashMap,
@@ -14,22 +14,39 @@ use super::{Tables, Values, store, values::Value};
 use crate::model::pauses::RULE;
 
 /// SQL for one lease. Only on MySQL can it consist of several statements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub struct Statement {
-    pub(super) name: &'static str,
-    pub(super) sql: &'static str,
+    pub(crate) name: &'static str,
+    pub(crate) sql: &'static str,
+    /// Those of the layer that has declared it, beside the ones of [`store::fragments`].
+    pub(crate) fragments: fn() -> Fragments,
+}
+
+/// The parts that several statements share, each after its word in braces. An earlier one may
+/// contain a later one.
+pub(crate) type Fragments = Vec<(&'static str, String)>;
+
+impl PartialEq for Statement {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
 }
 
 /// Declares statements. A name must be unique among those that one database runs, which the test
 /// `layout` checks.
 macro_rules! statements {
-    ($($(#[$doc:meta])* $vis:vis $name:ident = $sql:literal;)+) => {$(
+    (with $fragments:path; $($(#[$doc:meta])* $vis:vis $name:ident = $sql:literal;)+) => {$(
         $(#[$doc])*
         $vis const $name: $crate::backend::Statement =
-            $crate::backend::Statement { name: stringify!($name), sql: $sql };
+            $crate::backend::Statement {
+                name: stringify!($name), sql: $sql, fragments: $fragments
+            };
     )+};
+    ($($declarations:tt)+) => {
+        $crate::backend::statements!(with Vec::new; $($declarations)+);
+    };
 }
-pub(super) use statements;
+pub(crate) use statements;
 
 /// A statement with its tables and dialect words filled in.
 #[derive(Debug)]
@@ -63,7 +80,8 @@ impl Statement {
 
     fn parse(self, tables: &Tables) -> Template {
         let fill = |sql: String, (word, part): (&str, String)| sql.replace(word, &part);
-        let sql = store::fragments().into_iter().fold(self.sql.to_owned(), fill);
+        let fragments = (self.fragments)().into_iter().chain(store::fragments());
+        let sql = fragments.fold(self.sql.to_owned(), fill);
         let sql = sql.split_whitespace().collect::<Vec<_>>().join(" ");
         let parts = sql.split('{').map(|part| match part.split_once('}') {
             Some((word, rest)) => translate(word, tables) + rest,
@@ -94,7 +112,7 @@ fn translate(word: &str, tables: &Tables) -> String {
         (Some(("bytes", column)), _) => dialect.bytewise(column),
         (Some(("rule_of", column)), _) => dialect.concat(&format!("'{RULE}'"), column),
         (_, Some((_, sql))) => (*sql).to_owned(),
-        _ if word == "reads_period" => store::period_readers::reads_period(tables),
+
         _ if word == "lease_key" => dialect.lease_key().to_owned(),
         _ if word.starts_with("fence_") => tables.name(word),
         _ => tables.name(&format!("fenced_job_{word}")),

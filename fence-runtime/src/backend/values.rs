@@ -2,12 +2,9 @@
 
 use std::{ops::Index, sync::Arc, time::Duration};
 
-use crate::{
-    model::{
-        lease::{FenceToken, LeaseName, OwnerToken},
-        status_names::{RequestKind, UnfinishedCause},
-    },
-    plan::rows::{JobState, SpanKind, WorkKind, WorkState},
+use crate::model::{
+    lease::{FenceToken, LeaseName, OwnerToken},
+    status_names::{RequestKind, UnfinishedCause},
 };
 
 /// `None` is NULL.
@@ -83,15 +80,17 @@ pub(super) trait Parameter {
     fn value(this: Option<&Self>) -> Value;
 }
 
+/// Implements [`Parameter`] for each type.
 macro_rules! parameters {
     ($($type:ty => $kind:ident($convert:expr),)+) => {$(
-        impl Parameter for $type {
-            fn value(this: Option<&Self>) -> Value {
-                Value::$kind(this.map($convert))
+        impl $crate::backend::values::Parameter for $type {
+            fn value(this: Option<&Self>) -> $crate::backend::values::Value {
+                $crate::backend::values::Value::$kind(this.map($convert))
             }
         }
     )+};
 }
+pub(crate) use parameters;
 
 parameters! {
     i64 => Int(|it| *it),
@@ -103,10 +102,6 @@ parameters! {
     Arc<str> => Key(Arc::clone),
     LeaseName => Key(|it| it.as_str().into()),
     OwnerToken => Key(|it| it.to_string().into()),
-    JobState => Key(|it| it.as_str().into()),
-    WorkState => Key(|it| it.as_str().into()),
-    WorkKind => Key(|it| it.as_str().into()),
-    SpanKind => Key(|it| it.as_str().into()),
     UnfinishedCause => Key(|it| it.as_str().into()),
     RequestKind => Key(|it| it.as_str().into()),
     Note<'_> => Note(|it| it.0.into()),

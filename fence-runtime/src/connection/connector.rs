@@ -32,6 +32,9 @@ use crate::{
     limits::{CONNECT_RETRY_DELAY, DISCONNECT_TIMEOUT, LONGEST_GRACE_PERIOD, jittered},
 };
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::connection::connector";
+
 /// When a slow attempt to connect is joined by a second one that shows the cause.
 const DIAGNOSIS_DELAY: Duration = Duration::from_millis(500);
 
@@ -203,7 +206,10 @@ impl Connector {
                     return Ok(conn.detach());
                 }
                 Err(ConnectError::Hook) if self.renewal_runs_hook.set(false).is_ok() => {
-                    warn!("`after_connect` fails on the renewal connection, which will skip it");
+                    warn!(
+                        target: TARGET,
+                        "`after_connect` fails on the renewal connection, which will skip it"
+                    );
                 }
                 Err(error) => return Err(error),
             }

@@ -20,7 +20,7 @@ use crate::{
     error::{Error, ErrorKind},
     job::FencedJob,
     model::lease::{FenceToken, Lease, LeaseName},
-    run::{error::RunError, log, prepared::Caller, run},
+    run::{error::RunError, job::run, log, prepared::Caller},
     telemetry::reporting::Reporting,
 };
 

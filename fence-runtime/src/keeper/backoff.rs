@@ -8,6 +8,9 @@ use tracing::{debug, info, warn};
 use super::roster::Roster;
 use crate::limits::{FIRST_RETRY_DELAY, jittered};
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::keeper::backoff";
+
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The failures since the last successful query.
@@ -28,7 +31,7 @@ impl Backoff {
     pub(super) fn succeeded(&mut self) {
         if let Some(failures) = self.0.take().filter(|failures| failures.was_reported) {
             let after = failures.first.elapsed();
-            info!(?after, tries = failures.count, "leases are renewed again");
+            info!(target: TARGET, ?after, tries = failures.count, "leases are renewed again");
         }
     }
 
@@ -55,9 +58,13 @@ impl Backoff {
             failures.was_reported = true;
             let message =
                 "leases cannot be renewed at present: they are lost when their deadlines pass";
-            warn!(leases = at_stake, %error, "{message}");
+            warn!(target: TARGET, leases = at_stake, %error, "{message}");
         } else {
-            debug!(tries = failures.count, %error, "renewal or release failed; retrying");
+            debug!(
+                target: TARGET,
+                tries = failures.count, %error,
+                "renewal or release failed; retrying"
+            );
         }
     }
 

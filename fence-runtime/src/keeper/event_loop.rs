@@ -37,6 +37,9 @@ use crate::{
     run_state::loss::Loss,
 };
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::keeper::event_loop";
+
 /// How long the keeper sleeps if nothing is due.
 const IDLE_WAKE_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -141,7 +144,7 @@ impl EventLoop {
         };
         match result {
             Ok(conn) => {
-                debug!("the renewal connection was replaced");
+                debug!(target: TARGET, "the renewal connection was replaced");
                 // The loop's own login may be waiting for the slot that the replacement has taken.
                 self.running = None;
                 self.replacement.note_new_connection();
@@ -149,7 +152,9 @@ impl EventLoop {
                     close(old).await;
                 }
             }
-            Err(error) => debug!(%error, "the renewal connection could not be replaced"),
+            Err(error) => {
+                debug!(target: TARGET, %error, "the renewal connection could not be replaced")
+            }
         }
         // Whichever connection the keeper has now decides about the rows that were missing.
         let now = Instant::now();
@@ -394,7 +399,7 @@ impl EventLoop {
             (Task::Renew(batch, _), Done::Renew(Ok((conn, Renewals(renewals, pauses))))) => {
                 self.succeeded(conn);
                 let took_us = sent.elapsed().as_micros();
-                trace!(leases = batch.len(), took_us, "renewal finished");
+                trace!(target: TARGET, leases = batch.len(), took_us, "renewal finished");
                 for (place, lease) in batch.iter().enumerate() {
                     lease.note_pauses(&pauses);
                     self.renewed(sent, lease, renewals.get(place));
@@ -457,7 +462,11 @@ impl EventLoop {
     /// An acquire that got no response may still take effect. So its release is repeated with
     /// growing delays, for the last time at `until`.
     fn released(&mut self, mut release: Release) {
-        debug!(lease = %release.claim.name, token = release.token(), "lease released");
+        debug!(
+            target: TARGET,
+            lease = %release.claim.name, token = release.token(),
+            "lease released"
+        );
         release.notify_waiter();
         let now = Instant::now();
         if release.token.is_none() && now < release.until {
@@ -483,10 +492,18 @@ impl EventLoop {
             self.releases.insert((next, release.claim.owner), release);
         } else {
             let (lease, token) = (&release.claim.name, release.token());
-            warn!(%lease, token, error, "lease not released: it will expire by itself");
+            warn!(
+                target: TARGET,
+                %lease, token, error,
+                "lease not released: it will expire by itself"
+            );
             let work = release.outcome.as_ref().map(|end| end.work);
             if matches!(work, Some(WorkEnd::GivenUp(_) | WorkEnd::Postponed(_))) {
-                warn!(%lease, token, "the job's decision may not be stored, so a retry may follow");
+                warn!(
+                    target: TARGET,
+                    %lease, token,
+                    "the job's decision may not be stored, so a retry may follow"
+                );
             }
             release.notify_waiter();
         }

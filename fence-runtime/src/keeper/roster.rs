@@ -16,6 +16,9 @@ use crate::{
     run_state::loss::Loss,
 };
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::keeper::roster";
+
 /// How often the keeper checks a lease whose deadline an open transaction on SQLite has suspended.
 const SUSPENDED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A run that was not polled for this long is reported, or for its time to live if that is longer.
@@ -266,6 +269,7 @@ impl Entry {
         {
             self.reported_silence = Some(since);
             warn!(
+                target: TARGET,
                 lease = %lease.id.name, token = %lease.id.token, job = &*lease.job, ?silence,
                 "the run has not been polled for long: is its thread blocked, or its future not \
                  awaited?"

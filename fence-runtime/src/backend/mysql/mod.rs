@@ -28,7 +28,7 @@ mod receipts;
 #[cfg(feature = "testing")]
 mod recorder;
 mod removal;
-mod routines;
+pub(super) mod routines;
 mod session;
 mod setup;
 mod sql;

@@ -21,17 +21,11 @@ use crate::backend::{
     Errors, Sql, Statement, Tables, UnusableRoutine, fetch,
     named::Item,
     statements,
-    store::{
-        done::RECORD_DONE,
-        history::LOG_SUCCESS,
-        leases::RELEASE,
-        schedules::ADVANCE,
-        transitions::{COMPLETE, START_NEW},
-    },
+    store::{done::RECORD_DONE, leases::RELEASE},
 };
 
 #[cfg(test)]
-mod source;
+pub(crate) mod source;
 
 const NO_SUCH_ROUTINE: u16 = 1305;
 const WRONG_ARGUMENTS: u16 = 1318;
@@ -40,6 +34,16 @@ statements! {
     /// This and the next match the same text in a list.
     BEGIN = "START TRANSACTION READ WRITE";
     COMMIT = "COMMIT";
+}
+
+// The layer `work` has the text of these. A list is matched by their names alone.
+const ADVANCE: Statement = named("ADVANCE");
+const START_NEW: Statement = named("START_NEW");
+const COMPLETE: Statement = named("COMPLETE");
+const LOG_SUCCESS: Statement = named("LOG_SUCCESS");
+
+const fn named(name: &'static str) -> Statement {
+    Statement { name, sql: "", fragments: Vec::new }
 }
 
 /// Its parameters are those of its statements, one statement after the other.

@@ -11,6 +11,9 @@ use crate::{
     text::excerpt,
 };
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::backend::store::blockers";
+
 /// Returns the IDs of the blocking sessions, each with the name of its lease.
 pub(crate) async fn find(
     link: &mut Link<'_>,
@@ -41,13 +44,21 @@ pub(crate) async fn end_stalled(link: &mut Link<'_>, lease: &str) -> sqlx::Resul
         Ok(response) => {
             for row in response.rows_with("session") {
                 let session = row.int("session")?;
-                warn!(lease, session, "ended a stalled session that blocked the takeover");
+                warn!(
+                    target: TARGET,
+                    lease, session,
+                    "ended a stalled session that blocked the takeover"
+                );
             }
             Ok(())
         }
         // Usually a missing privilege. The status names the session, for an operator to end it.
         Err(error @ sqlx::Error::Database(_)) if !dialect.is_disconnect(&error) => {
-            debug!(lease, %error, "could not end a stalled session that blocks the takeover");
+            debug!(
+                target: TARGET,
+                lease, %error,
+                "could not end a stalled session that blocks the takeover"
+            );
             Ok(())
         }
         Err(error) => Err(error),

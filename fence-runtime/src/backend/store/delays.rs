@@ -9,6 +9,8 @@ use crate::{
 };
 
 statements! {
+    with super::work_fragments;
+
     REMOVE_DELAY = "
         DELETE FROM {delays} WHERE lease_name = {if_saved} AND schedule_id = $saved_id";
 

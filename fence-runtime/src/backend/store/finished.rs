@@ -14,6 +14,8 @@ pub(super) const RECORD_EXPIRY: &str = "
         THEN {micros d.kept_until} END AS kept_until_us";
 
 statements! {
+    with super::work_fragments;
+
     READ_FINISHED = "
         SELECT {now} AS now_us, l.fence_token, d.fence_token AS done_token, {record_expiry}
         FROM (SELECT 1 AS one) one

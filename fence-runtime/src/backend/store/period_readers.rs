@@ -3,12 +3,14 @@
 //! The macro sees such a call in the job's body, but not in a helper.
 
 use crate::{
-    backend::{Link, List, Tables, statements, values},
+    backend::{Link, List, statements, values},
     model::lease::LeaseName,
     plan::rows::new_version,
 };
 
 statements! {
+    with super::work_fragments;
+
     /// The new version makes every plan outdated that was made without this.
     REVISE_READER = "
         UPDATE {schedules} SET version = $new_version, updated_at = {now},
@@ -28,12 +30,9 @@ statements! {
 }
 
 /// `{reads_period}`: 1 if the schedule `s` has a row here.
-pub(crate) fn reads_period(tables: &Tables) -> String {
-    format!(
-        "(SELECT 1 FROM {} q WHERE q.lease_name = s.lease_name AND q.schedule_id = s.schedule_id)",
-        tables.name("fenced_job_period_readers")
-    )
-}
+pub(super) const READS_PERIOD: &str = "
+    (SELECT 1 FROM {period_readers} q
+     WHERE q.lease_name = s.lease_name AND q.schedule_id = s.schedule_id)";
 
 /// With `becomes_required`, the job and its open periods are required from now on.
 pub(crate) async fn note(

@@ -23,6 +23,8 @@ pub(super) const IF_SAVED: &str = "
     END";
 
 statements! {
+    with super::work_fragments;
+
     REGISTER = "
         INSERT{ignore} INTO {schedules} ({schedule_columns}) VALUES ({schedule_values}){or_skip}";
 

@@ -19,6 +19,8 @@ use crate::{
 };
 
 statements! {
+    with super::work_fragments;
+
     /// Takes the lock of a fenced transaction, so that a stale owner marks nothing.
     LOCK_HELD = "
         SELECT l.fence_token AS held FROM {leases} l{fence_index}

@@ -69,6 +69,8 @@ pub(crate) fn is_postponed(row: &str) -> String {
 }
 
 statements! {
+    with super::work_fragments;
+
     ADD_WORK = "
         INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
         WHERE {if_saved} IS NOT NULL AND {has_no_row}";

@@ -12,6 +12,9 @@ use tracing::debug;
 use super::{Budget, STALL_CHECK_INTERVAL, ledger::Ticket};
 use crate::limits::CONNECT_RETRY_DELAY;
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::connection::budget::growth";
+
 /// The delay after a failed attempt, because the server logs each connection that it refuses.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long growth waits for a branch of a job that may no longer be polled, as in a `buffered`
@@ -126,7 +129,11 @@ impl<'a> Turn<'a> {
 
     async fn connect(mut self, pool: &dyn Growing) {
         if let Err(error) = self.keep_during(pool.open_another()).await {
-            debug!(%error, "a further job connection could not be opened; the job waits");
+            debug!(
+                target: TARGET,
+                %error,
+                "a further job connection could not be opened; the job waits"
+            );
             self.delay = RETRY_DELAY;
         }
         self.budget.set_open(pool.open());

@@ -35,6 +35,9 @@ use crate::{
     run_state::loss::Loss,
 };
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::state::workers";
+
 const FIRST_DELAY: Duration = Duration::from_millis(10);
 const LONGEST_DELAY: Duration = Duration::from_secs(1);
 const LOG_DELAY: Duration = Duration::from_secs(1);
@@ -152,7 +155,11 @@ impl Workers {
             let backlog = polled.map_err(|error| error.to_string())?;
             let Some(obstacle) = awaited.obstacle(backlog) else { return Ok(()) };
             if started.elapsed() >= LOG_DELAY && !is_logged {
-                warn!(lease = %id.name, timeout = ?self.timeout, "waiting, because {obstacle}");
+                warn!(
+                    target: TARGET,
+                    lease = %id.name, timeout = ?self.timeout,
+                    "waiting, because {obstacle}"
+                );
                 is_logged = true;
             }
             if started.elapsed() >= self.timeout {

@@ -1,7 +1,7 @@
 //! Generates the file of the routines from their statements, and compares it with the released one.
 
 use super::{My, ROUTINES, Routine};
-use crate::backend::{Migrations, Tables, mysql::gap_locks::NO_WAIT};
+use crate::backend::{Migrations, Statement, Tables, mysql::gap_locks::NO_WAIT};
 
 const HEADER: &str = "\
 -- Optional procedures for MySQL and MariaDB, which save the server from parsing the statements of
@@ -43,9 +43,10 @@ fn wrap(sql: &str, indent: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-fn create(routine: &Routine, tables: &Tables) -> String {
+fn create(routine: &Routine, of_work: &[Statement], tables: &Tables) -> String {
     let (mut parameters, mut body) = (Vec::new(), String::new());
     for (number, statement) in (1..).zip(routine.statements) {
+        let statement = of_work.iter().find(|it| *it == statement).unwrap_or(statement);
         let template = statement.template(tables);
         parameters.extend(template.distinct.iter().map(|name| {
             let is_text = TEXTS.split_whitespace().any(|it| it == name);
@@ -62,10 +63,10 @@ fn create(routine: &Routine, tables: &Tables) -> String {
     format!("\n-- step\n{}SQL SECURITY INVOKER\nBEGIN\n{body}END;\n", wrap(&head, ""))
 }
 
-#[test]
-fn the_routines_have_the_statements_that_are_sent_without_them() {
+/// `of_work` has the statements that the routines know only by name.
+pub(crate) fn assert_current(of_work: &[Statement]) {
     let tables = Tables { prefix: "/*table_prefix*/".to_owned(), ..Tables::unprefixed(&My) };
-    let routines = ROUTINES.iter().map(|routine| create(routine, &tables));
+    let routines = ROUTINES.iter().map(|routine| create(routine, of_work, &tables));
     let generated = HEADER.to_owned() + &String::from_iter(routines);
     assert!(
         Some(generated.as_str()) == My.routines(),

@@ -19,6 +19,9 @@ use crate::{
     text::excerpt,
 };
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::backend::postgres::citus::bulk";
+
 /// How many different warnings a process remembers, in order to log each once.
 const MOST_WARNINGS: usize = 1000;
 const LONGEST_WARNING: usize = 2000;
@@ -83,6 +86,6 @@ pub(crate) fn warn_if_unmarked(tables: &Tables, id: &Identity, response: &Respon
         logged.clear();
     }
     if logged.insert(warning.clone()) {
-        warn!(lease = %id.name, "{warning}");
+        warn!(target: TARGET, lease = %id.name, "{warning}");
     }
 }

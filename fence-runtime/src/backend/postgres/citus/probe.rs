@@ -15,6 +15,9 @@ use crate::backend::{
     statements, values,
 };
 
+/// Log filters name this target, so it does not follow the module path.
+const TARGET: &str = "fence_runtime::backend::postgres::citus::probe";
+
 /// Not `fenced_job_…`, because release 0.5.0 rejects a distributed table with such a name.
 const TABLE: &str = "fence_citus_probe";
 
@@ -52,7 +55,11 @@ pub(super) async fn create(conn: &mut PgConnection, tables: &Tables) -> sqlx::Re
     match fetch(conn, &migration(&sql)).await {
         Err(error @ sqlx::Error::Database(_)) => {
             fetch(conn, "ROLLBACK").await?;
-            info!(%error, "could not create {table}, so commits on Citus will be slower");
+            info!(
+                target: TARGET,
+                %error,
+                "could not create {table}, so commits on Citus will be slower"
+            );
             Ok(())
         }
         created => created.map(drop),
