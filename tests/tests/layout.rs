@@ -1,4 +1,4 @@
-//! Each folder of a crate uses only the folders before it, lines stay short, links resolve,
+//! Each layer of a crate uses only the layers before it, lines stay short, links resolve,
 //! copies of files are equal, and examples are tested.
 
 #[cfg(unix)]
@@ -8,6 +8,8 @@ mod breaks;
 mod copies;
 #[path = "layout/examples.rs"]
 mod examples;
+#[path = "layout/layers.rs"]
+mod layers;
 #[path = "layout/links.rs"]
 mod links;
 #[path = "layout/manual.rs"]
@@ -21,7 +23,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use proc_macro2::{Delimiter, TokenStream, TokenTree};
+use proc_macro2::{TokenStream, TokenTree};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -33,39 +35,6 @@ fn read(path: &Path) -> String {
 
 /// The code of the crates that users get.
 const SOURCES: [&str; 3] = ["fence-runtime/src", "fence-runtime/syntax/src", "fence-macros/src"];
-
-const RUNTIME: &str = "text order error limits model plan telemetry backend migrate connection \
-                       run_state keeper state prune driver sealed tx fenced_pool job run fence \
-                       scheduler admin macro_support testing dashboard manual";
-
-const MACROS: &str = "diag names function check options model expand snapshots";
-
-/// The modules that code names behind `crate::`, also in a group: `use crate::{a::B, c}`.
-fn used(code: TokenStream, found: &mut BTreeSet<String>) {
-    let tokens: Vec<TokenTree> = code.into_iter().collect();
-    for (at, token) in tokens.iter().enumerate() {
-        let is_crate = matches!(token, TokenTree::Ident(ident) if ident == "crate")
-            && matches!(tokens.get(at + 1), Some(TokenTree::Punct(c)) if c.as_char() == ':');
-        match (token, tokens.get(at + 3)) {
-            (_, Some(TokenTree::Ident(module))) if is_crate => {
-                found.insert(module.to_string());
-            }
-            (_, Some(TokenTree::Group(group)))
-                if is_crate && group.delimiter() == Delimiter::Brace =>
-            {
-                let mut is_first = true;
-                for token in group.stream() {
-                    if is_first {
-                        found.insert(token.to_string());
-                    }
-                    is_first = matches!(&token, TokenTree::Punct(comma) if comma.as_char() == ',');
-                }
-            }
-            (TokenTree::Group(group), _) => used(group.stream(), found),
-            _ => {}
-        }
-    }
-}
 
 /// The file itself, or all source files below a folder.
 fn files(path: &Path) -> Vec<PathBuf> {
@@ -94,35 +63,6 @@ fn the_files_of_editors_are_no_sources() {
         fs::write(folder.path().join(name), [0xff]).unwrap();
     }
     assert_eq!(files(folder.path()), [folder.path().join("lib.rs")]);
-}
-
-fn check(source: &str, order: &str) {
-    let order: Vec<_> = order.split_whitespace().collect();
-    for path in entries(&root().join(source)) {
-        let module = path.file_stem().unwrap().to_str().unwrap();
-        if module == "lib" || module == "bin" {
-            continue;
-        }
-        let place = order.iter().position(|listed| *listed == module);
-        let place = place.unwrap_or_else(|| panic!("add {source}/{module} to the order"));
-        for file in files(&path).iter().filter(|file| file.extension().is_some_and(|e| e == "rs")) {
-            let mut found = BTreeSet::new();
-            used(read(file).parse().unwrap(), &mut found);
-
-            found.retain(|module| !order[..=place].contains(&module.as_str()));
-            assert!(found.is_empty(), "{} uses {found:?}, which come after it", file.display());
-        }
-    }
-}
-
-#[test]
-fn runtime_folders_use_only_earlier_folders() {
-    check("fence-runtime/src", RUNTIME);
-}
-
-#[test]
-fn macro_folders_use_only_earlier_folders() {
-    check("fence-macros/src", MACROS);
 }
 
 /// Tables cannot be wrapped, and snapshots are as the macros make them.
@@ -156,7 +96,7 @@ fn statement_names_are_unique_on_each_database() {
     const DATABASES: [&str; 3] = ["postgres", "mysql", "sqlite"];
     for database in DATABASES {
         let mut names = BTreeSet::new();
-        for file in files(&root().join("fence-runtime/src/backend")) {
+        for file in files(&root().join("fence-runtime/src")) {
             if DATABASES.iter().any(|it| *it != database && file.parent().unwrap().ends_with(it)) {
                 continue;
             }
@@ -165,7 +105,7 @@ fn statement_names_are_unique_on_each_database() {
                 for token in block.into_iter().filter(|it| matches!(it, TokenTree::Ident(_))) {
                     let name = token.to_string();
                     let is_statement = name.starts_with(char::is_uppercase);
-assert!(!is_statement || names.insert(name), "{token} in {}", file.display());
+                    assert!(!is_statement || names.insert(name), "{token} in {}", file.display());
                 }
             }
         }

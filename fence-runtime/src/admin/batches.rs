@@ -10,12 +10,12 @@ use super::{
     split::Split,
 };
 use crate::{
-    backend::admin::{
+    admin::sql::{
         health::Clock,
         unfinished::{Position, UnfinishedRow},
     },
-    error::Error,
-    plan::rows::WorkRow,
+    base::error::Error,
+    work::plan::rows::WorkRow,
 };
 
 /// How many rows one transaction splits off, apart from those of its last range.

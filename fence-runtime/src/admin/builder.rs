@@ -7,8 +7,8 @@ use sqlx::Pool;
 
 use super::{Admin, DEFAULT_GRACE_PERIOD, DEFAULT_HUNG_AFTER};
 use crate::{
-    backend::Backend,
-    error::Error,
+    base::error::Error,
+    db::Backend,
     fence::{Fence, builder::FenceBuilder, startup},
 };
 

@@ -2,10 +2,12 @@
 
 use super::{Admin, Selector, actions::rejected};
 use crate::{
-    backend::admin::{health::Clock, retire},
-    error::Error,
-    model::{delay, lease::LeaseName},
-    plan::{
+    admin::sql::{health::Clock, retire},
+    base::{
+        error::Error,
+        model::{delay, lease::LeaseName},
+    },
+    work::plan::{
         amend::{Amendment, amend},
         snapshot::Target,
     },

@@ -5,22 +5,24 @@ use super::{
     values::{at, clean},
 };
 use crate::{
-    backend::admin::{
+    admin::sql::{
         conflicts::Conflict,
         health::Clock,
         status::{JOBS_LISTED, Judged, ShownWork},
         steps::StepRow,
     },
-    model::{
-        delay,
-        run_end::outcome::{POSTPONED, SUCCEEDED},
+    base::{
+        model::{
+            delay,
+            run_end::outcome::{POSTPONED, SUCCEEDED},
+        },
+        order::Order,
+        text::excerpt,
     },
-    order::Order,
-    plan::{
+    work::plan::{
         phase::Delay,
         rows::{ScheduleRow, WorkRow},
     },
-    text::excerpt,
 };
 
 const STALLED: &str = "never finishing: it keeps failing or being postponed";

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::values::{at, clean};
-use crate::{backend::LeaseRow, model::run_end::outcome::LOST};
+use crate::{base::model::run_end::outcome::LOST, db::LeaseRow};
 
 /// The state of a lease. Its label and notes are cut after 500 characters, control characters
 /// become spaces, and passwords in connection strings are masked.

@@ -4,12 +4,14 @@ use std::{collections::BTreeSet, iter::successors};
 
 use super::actions::list;
 use crate::{
-    model::{
-        period::Times,
-        schedule::{Occurrence, Schedule},
+    base::{
+        model::{
+            period::Times,
+            schedule::{Occurrence, Schedule},
+        },
+        text::quoted,
     },
-    plan::lookup::{Ledger, OccurrenceState},
-    text::quoted,
+    work::plan::lookup::{Ledger, OccurrenceState},
 };
 
 /// How many keys an error suggests.

@@ -2,9 +2,9 @@
 
 use super::Admin;
 use crate::{
-    backend::admin::phases::{self, Facts},
-    error::Error,
-    plan::{
+    admin::sql::phases::{self, Facts},
+    base::error::Error,
+    work::plan::{
         phase::{Delay, Phase},
         rows::WorkRow,
         snapshot::{Snapshot, Target},

@@ -1,7 +1,7 @@
 //! Divides ranges of missed occurrences, so that an action can change a part of one.
 
 use super::Admin;
-use crate::{backend::admin::work, error::Error, plan::rows::WorkRow};
+use crate::{admin::sql::work, base::error::Error, work::plan::rows::WorkRow};
 
 const NOT_DIVIDED: &str = "a range of missed work could not be divided; it is safe to repeat this";
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::{
+use crate::base::{
     limits::LONGEST_NOTE,
     text::{excerpt, hide_passwords},
 };

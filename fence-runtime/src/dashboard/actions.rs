@@ -19,8 +19,7 @@ use super::{
 };
 use crate::{
     admin::{Selector, StatusQuery},
-    error::ErrorKind,
-    model::lease::LeaseName,
+    base::{error::ErrorKind, model::lease::LeaseName},
 };
 
 #[derive(Deserialize)]

@@ -5,8 +5,10 @@ use std::time::Duration;
 use super::link::{Action, Notice};
 use crate::{
     admin::{Admin, CancelOutcome, LeaseReport, Request, Revocation, Selector},
-    error::{Error, ErrorKind},
-    model::lease::LeaseName,
+    base::{
+        error::{Error, ErrorKind},
+        model::lease::LeaseName,
+    },
 };
 
 /// How long a revocation waits for open fenced transactions.

@@ -20,9 +20,11 @@ use crate::{
         StatusQuery,
         bounded_history::{BoundedHistory, DEPTH},
     },
-    error::{Error, ErrorKind},
-    model::lease::{LeaseName, MAX_NAME_BYTES},
-    text::quoted,
+    base::{
+        error::{Error, ErrorKind},
+        model::lease::{LeaseName, MAX_NAME_BYTES},
+        text::quoted,
+    },
 };
 
 const TARGET: &str = "fence_runtime::dashboard";

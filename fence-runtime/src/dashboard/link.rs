@@ -4,7 +4,10 @@
 use maud::Render;
 use serde::{Deserialize, Serialize};
 
-use crate::{admin::Selector, error::Error, model::lease::LeaseName};
+use crate::{
+    admin::Selector,
+    base::{error::Error, model::lease::LeaseName},
+};
 
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(super) struct Link {

@@ -7,13 +7,14 @@ use tracing::Instrument;
 
 use super::{Fence, config::Config, startup};
 use crate::{
-    backend::{Backend, Driver, Isolation, Options},
-    connection::{
-        budget::Size,
-        service_pool::{OptionsSource, ServicePool, TypedPool},
+    base::{error::Error, model::protect::Protect},
+    db::{
+        Backend, Driver, Isolation, Options,
+        connection::{
+            budget::Size,
+            service_pool::{OptionsSource, ServicePool, TypedPool},
+        },
     },
-    error::Error,
-    model::protect::Protect,
 };
 
 #[doc = page!("api/FenceBuilder")]

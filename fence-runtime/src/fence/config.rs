@@ -3,13 +3,19 @@
 use std::time::Duration;
 
 use crate::{
-    backend::{Dialect, Isolation, Pooler, Tables},
-    connection::{budget::Size, service_pool::ServicePool},
-    error::{Error, ErrorKind},
-    limits::{DEFAULT_RESPONSE_TIMEOUT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT},
-    model::{lease::check_ttl, protect::Protect},
-    telemetry::Telemetry,
-    text::quoted,
+    base::{
+        error::{Error, ErrorKind},
+        limits::{
+            DEFAULT_RESPONSE_TIMEOUT, DEFAULT_TTL, MAX_RESPONSE_TIMEOUT, MIN_RESPONSE_TIMEOUT,
+        },
+        model::{lease::check_ttl, protect::Protect},
+        telemetry::Telemetry,
+        text::quoted,
+    },
+    db::{
+        Dialect, Isolation, Pooler, Tables,
+        connection::{budget::Size, service_pool::ServicePool},
+    },
 };
 
 /// The allowed range of a retention.

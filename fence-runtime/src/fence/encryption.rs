@@ -6,9 +6,8 @@
 use std::net::IpAddr;
 
 use crate::{
-    backend::{Purpose, hidden_sqlx},
-    connection::connector::Connector,
-    error::{Error, ErrorKind},
+    base::error::{Error, ErrorKind},
+    db::{Purpose, connection::connector::Connector, hidden_sqlx},
 };
 
 const HAS_OTHER_DRIVER: bool = cfg!(any(

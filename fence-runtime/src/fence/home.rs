@@ -6,13 +6,13 @@
 use tracing::warn;
 
 use crate::{
-    backend::{
+    base::error::{Error, ErrorKind},
+    db::{
         Conn, Dialect, Pooler, Purpose, Tables,
+        connection::connector::{Connector, close},
         probe::{Place, is_used, mark_home},
     },
-    connection::connector::{Connector, close},
-    error::{Error, ErrorKind},
-    state::shared::database_error,
+    lease::state::shared::database_error,
 };
 
 /// Where the tables are.

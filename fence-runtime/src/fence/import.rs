@@ -7,14 +7,13 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::{
-    backend::{
-        Tables,
-        handover::{self, Progress},
+    base::error::Error,
+    db::{Tables, connection::pool::Connections},
+    lease::state::{lease_query::run_query, shared::is_contention},
+    work::{
+        import::{FAILED, TARGET, batch},
+        sql::handover::{self, Progress},
     },
-    connection::pool::Connections,
-    error::Error,
-    migrate::import::{FAILED, TARGET, batch},
-    state::{lease_query::run_query, shared::is_contention},
 };
 
 /// How long a batch is retried while it cannot get its lock. Importers queue for one lock, so the

@@ -7,14 +7,19 @@ use tracing::warn;
 
 use super::startup::not_checked;
 use crate::{
-    backend::{Conn, Pooler, Purpose, probe::StatementName},
-    connection::{
-        connector::Connector,
-        pool::{Connections, User},
-        timeout::with_timeout,
+    base::{
+        error::{Error, ErrorKind},
+        limits::{NOTIFICATION_TIMEOUT, POOLER_PROBE_TIMEOUT},
     },
-    error::{Error, ErrorKind},
-    limits::{NOTIFICATION_TIMEOUT, POOLER_PROBE_TIMEOUT},
+    db::{
+        Conn, Pooler, Purpose,
+        connection::{
+            connector::Connector,
+            pool::{Connections, User},
+            timeout::with_timeout,
+        },
+        probe::StatementName,
+    },
 };
 
 /// Rejects a pooler in transaction mode. Uses no job connection, whose settings would reach the

@@ -9,10 +9,9 @@ use sqlx::{Pool, pool::CloseEvent};
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::{
-    backend::{Backend, Pooler},
-    connection::read_only::TypedReadOnly,
-    error::{Error, ErrorKind},
-    state::shared::Shared,
+    base::error::{Error, ErrorKind},
+    db::{Backend, Pooler, connection::read_only::TypedReadOnly},
+    lease::state::shared::Shared,
 };
 
 /// How often the pool takes over the service's connect options. Each run's start does so too.

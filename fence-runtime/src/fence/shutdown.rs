@@ -8,10 +8,11 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::{
-    keeper::held_lease::HeldLease,
-    limits::DISCONNECT_TIMEOUT,
-    model::lease::{FenceToken, LeaseName},
-    state::shared::Shared,
+    base::{
+        limits::DISCONNECT_TIMEOUT,
+        model::lease::{FenceToken, LeaseName},
+    },
+    lease::{keeper::held_lease::HeldLease, state::shared::Shared},
 };
 
 /// How long a shutdown waits after its grace period for the end of the jobs that it drops, and

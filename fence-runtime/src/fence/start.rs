@@ -16,12 +16,16 @@ use tokio::{
 
 use super::{Fence, own_runtime::spawn_on};
 use crate::{
-    backend::Backend,
-    error::{Error, ErrorKind},
+    base::{
+        error::{Error, ErrorKind},
+        model::lease::{FenceToken, Lease, LeaseName},
+        telemetry::reporting::Reporting,
+    },
+    db::Backend,
     job::FencedJob,
-    model::lease::{FenceToken, Lease, LeaseName},
-    run::{error::RunError, job::run, log, prepared::Caller},
-    telemetry::reporting::Reporting,
+    lease::run_error::RunError,
+    run::{job::run, log},
+    work::job_spec::Caller,
 };
 
 /// # Start a job from a request

@@ -6,11 +6,16 @@ use futures_util::FutureExt;
 
 use super::{builder::FenceBuilder, startup::Startup};
 use crate::{
-    backend::{Backend, Conn, Dialect, Tables, removal::Installation},
-    connection::{connector::close, timeout::with_timeout},
-    error::{Error, ErrorKind},
-    limits::MIGRATION_TIMEOUT,
-    text::{excerpt, quoted},
+    base::{
+        error::{Error, ErrorKind},
+        limits::MIGRATION_TIMEOUT,
+        text::{excerpt, quoted},
+    },
+    db::{
+        Backend, Conn, Dialect, Tables,
+        connection::{connector::close, timeout::with_timeout},
+        removal::Installation,
+    },
 };
 
 /// What the removal of a fence would do.

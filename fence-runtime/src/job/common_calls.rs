@@ -4,13 +4,16 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::context::FenceCtx;
 use crate::{
-    backend::{Backend, run_work::RunWork},
-    error::{Error, ErrorKind, FromFenceError},
-    model::period::Period,
-    tx::{
+    base::{
+        error::{Error, ErrorKind, FromFenceError},
+        model::period::Period,
+    },
+    db::Backend,
+    lease::tx::{
         fenced::{FencedTx, TxOptions},
         read::ReadTx,
     },
+    work::run_work::RunWork,
 };
 
 /// # Common calls

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use super::context::FenceCtx;
 use crate::{
-    backend::Backend,
-    error::{Error, ErrorKind},
-    limits::LONGEST_PERIOD,
-    model::run_end::{Decision, NoRetry},
-    run_state::Event,
+    base::{
+        error::{Error, ErrorKind},
+        limits::LONGEST_PERIOD,
+        model::run_end::{Decision, NoRetry},
+    },
+    db::Backend,
+    lease::run_state::Event,
 };
 
 /// A postponement costs no attempt, so without this a job could restart in a tight loop.

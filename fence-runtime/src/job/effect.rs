@@ -6,11 +6,13 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{context::FenceCtx, records::Recorder};
 use crate::{
-    backend::{Backend, Isolation},
-    error::{Error, FromFenceError},
-    run_state::{AdmissionRequest, Event, Halt},
-    state::{active_run::Run, ticket::Ticket},
-    tx::{admission::refused, fenced::TxOptions},
+    base::error::{Error, FromFenceError},
+    db::{Backend, Isolation},
+    lease::{
+        run_state::{AdmissionRequest, Event, Halt},
+        state::{active_run::Run, ticket::Ticket},
+        tx::{admission::refused, fenced::TxOptions},
+    },
 };
 
 /// The record runs none of the job's SQL, so a stricter level or a wait for the workers of Citus

@@ -3,12 +3,12 @@
 use sqlx::Pool;
 
 use super::context::FenceCtx;
-use crate::{backend::Backend, error::Error, fenced_pool};
 #[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
-use crate::{
+use crate::lease::{
     fenced_pool::old_sqlx::{RunParts, Sqlx08Pool},
     sealed::Fenced,
 };
+use crate::{base::error::Error, db::Backend, lease::fenced_pool};
 
 /// # Existing helpers
 impl<DB: Backend, L> FenceCtx<DB, L> {

@@ -6,13 +6,17 @@ use sqlx::Postgres;
 
 use super::context::FenceCtx;
 use crate::{
-    error::{Error, FromFenceError},
-    limits::LONGEST_NOTE,
-    run_state::Progress,
-    text::error_line,
-    tx::{
-        fenced::TxOptions,
-        guard::{Closure, Guard, LentGuard},
+    base::{
+        error::{Error, FromFenceError},
+        limits::LONGEST_NOTE,
+        text::error_line,
+    },
+    lease::{
+        run_state::Progress,
+        tx::{
+            fenced::TxOptions,
+            guard::{Closure, Guard, LentGuard},
+        },
     },
 };
 

@@ -5,13 +5,17 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use crate::{
-    backend::{LeaseRow, leases},
-    error::{Error, ErrorKind},
-    limits::LONGEST_NOTE,
-    run_state::{Event, Refusal, RunState, loss::Loss},
-    state::{active_run::Run, shared::Shared},
-    text::{first_line, hide_credentials},
-    tx::admission::refused,
+    base::{
+        error::{Error, ErrorKind},
+        limits::LONGEST_NOTE,
+        text::{first_line, hide_credentials},
+    },
+    db::{LeaseRow, leases},
+    lease::{
+        run_state::{Event, Refusal, RunState, loss::Loss},
+        state::{active_run::Run, shared::Shared},
+        tx::admission::refused,
+    },
 };
 
 /// See [`FenceCtx::check`](crate::FenceCtx::check).

@@ -3,12 +3,12 @@
 use std::{fmt, future::Future, pin::Pin};
 
 use crate::{
-    backend::Backend,
-    job::context::FenceCtx,
-    model::{
+    base::model::{
         lease::{Lease, LeaseOptions, Untyped},
         work::Work,
     },
+    db::Backend,
+    job::context::FenceCtx,
 };
 
 // rustdoc shows the methods of `FenceCtx` in the order of these modules. The blank lines keep

@@ -10,19 +10,23 @@ use sqlx::Postgres;
 
 use super::{context::FenceCtx, transact::NOT_RECORDED};
 use crate::{
-    backend::LeaseAfter,
-    driver::Driver,
-    error::{Error, FromFenceError},
-    model::lease::Untyped,
-    sealed::Fenced,
-    state::ticket::Ticket,
-    tx::{
-        fenced::TxOptions,
-        on_driver::{
-            DriverRead, DriverTx,
-            early_commit::InspectOnDrop,
-            lifecycle::{Commit, Lifecycle},
-            read::read,
+    base::{
+        error::{Error, FromFenceError},
+        model::lease::Untyped,
+    },
+    db::LeaseAfter,
+    lease::{
+        driver::Driver,
+        sealed::Fenced,
+        state::ticket::Ticket,
+        tx::{
+            fenced::TxOptions,
+            on_driver::{
+                DriverRead, DriverTx,
+                early_commit::InspectOnDrop,
+                lifecycle::{Commit, Lifecycle},
+                read::read,
+            },
         },
     },
 };

@@ -13,11 +13,16 @@ use super::{
     stored_value::{decode, encode},
 };
 use crate::{
-    backend::{Backend, LeaseAfter, steps::Record},
-    error::{Error, ErrorKind},
-    run_state::{AdmissionRequest, Event, Refusal, Stop},
-    state::ticket::Ticket,
-    text::quoted,
+    base::{
+        error::{Error, ErrorKind},
+        text::quoted,
+    },
+    db::{Backend, LeaseAfter},
+    lease::{
+        run_state::{AdmissionRequest, Event, Refusal, Stop},
+        state::ticket::Ticket,
+    },
+    work::sql::steps::Record,
 };
 
 const LONGEST_BATCH_DELAY: Duration = Duration::from_hours(1);

@@ -6,11 +6,11 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::context::FenceCtx;
 #[cfg(doc)]
-use crate::error::ErrorKind;
+use crate::base::error::ErrorKind;
 use crate::{
-    backend::Backend,
-    error::FromFenceError,
-    tx::fenced::{FencedTx, TxOptions},
+    base::error::FromFenceError,
+    db::Backend,
+    lease::tx::fenced::{FencedTx, TxOptions},
 };
 
 /// # Steps

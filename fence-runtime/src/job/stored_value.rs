@@ -5,7 +5,7 @@ use std::{any::type_name, fmt::Write, sync::Arc};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::lossy_json::Losses;
-use crate::text::excerpt;
+use crate::base::text::excerpt;
 
 /// The longest result or cursor, in bytes of JSON.
 const MAX_VALUE_BYTES: usize = 1 << 20;

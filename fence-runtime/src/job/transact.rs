@@ -2,11 +2,13 @@
 
 use super::context::FenceCtx;
 use crate::{
-    backend::{Backend, LeaseAfter},
-    error::Error,
-    run_state::Stage,
-    state::ticket::Ticket,
-    tx::fenced::{FencedTx, TxOptions},
+    base::error::Error,
+    db::{Backend, LeaseAfter},
+    lease::{
+        run_state::Stage,
+        state::ticket::Ticket,
+        tx::fenced::{FencedTx, TxOptions},
+    },
 };
 
 pub(super) const NOT_RECORDED: &str = "its step could not be recorded";

@@ -3,7 +3,7 @@
 use std::{any::type_name, marker::PhantomData};
 
 use super::{Body, Job};
-use crate::model::{lease::LeaseOptions, work::Work};
+use crate::base::model::{lease::LeaseOptions, work::Work};
 
 /// Builds a job from a method's arguments, including `self`, and from closures over them.
 pub fn method<A, L, C, R, F: AsyncFnOnce(A, &C) -> R>(

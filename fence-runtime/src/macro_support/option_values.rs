@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::model::{retry::DEFAULT_BACKOFF, work::Work};
+use crate::base::model::{retry::DEFAULT_BACKOFF, work::Work};
 
 /// Calls a builder's method if there is a value.
 pub fn set<B, T>(builder: B, method: impl FnOnce(B, T) -> B, value: Option<T>) -> B {

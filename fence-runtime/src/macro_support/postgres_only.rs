@@ -7,7 +7,7 @@ use std::ops::Deref;
 
 use sqlx::MySql;
 
-use crate::{job::context::FenceCtx, sealed::Fenced};
+use crate::{job::context::FenceCtx, lease::sealed::Fenced};
 
 /// No type implements this trait, and other crates cannot name it.
 #[diagnostic::on_unimplemented(

@@ -4,9 +4,9 @@
 use std::{fmt::Display, time::Duration};
 
 use crate::{
-    backend::Backend,
-    model::start::{self, StartTime},
-    tx::terminal_write::Written,
+    base::model::start::{self, StartTime},
+    db::Backend,
+    lease::tx::terminal_write::Written,
 };
 
 mod method;
@@ -17,8 +17,15 @@ pub use method::method;
 pub use fence_macros::{fenced_job, terminal_write};
 
 pub use crate::{
-    error::Error,
+    base::{
+        error::Error,
+        model::{
+            lease::{Lease, LeaseName, LeaseOptions, OnLost, Untyped},
+            work::Work,
+        },
+    },
     job::{FencedJob, Start, context::FenceCtx},
+    lease::tx::fenced::FencedTx,
     macro_support::{
         option_values::{Backoff, Count, Delay, Interval, backoff, set},
         pool_write::{Ask, Pass, ask, ask_type},
@@ -26,11 +33,6 @@ pub use crate::{
         sealed_pools::{admit_beside, beside, role},
         template::{Piece, template},
     },
-    model::{
-        lease::{Lease, LeaseName, LeaseOptions, OnLost, Untyped},
-        work::Work,
-    },
-    tx::fenced::FencedTx,
 };
 
 /// The lease that the attribute names, if it is that of the context.
@@ -286,7 +288,10 @@ impl<DB: Backend, L> TerminalTx for FencedTx<'_, DB, L> {}
 
 #[cfg(feature = "postgres")]
 #[diagnostic::do_not_recommend]
-impl<D: crate::driver::Driver, L> TerminalTx for crate::tx::on_driver::DriverTx<'_, D, L> {}
+impl<D: crate::lease::driver::Driver, L> TerminalTx
+    for crate::lease::tx::on_driver::DriverTx<'_, D, L>
+{
+}
 
 /// Compiles only if `T` is a fenced transaction.
 pub fn terminal_tx<T: TerminalTx + ?Sized>() {}

@@ -13,9 +13,9 @@ use std::{marker::PhantomData, ops::BitOr, ops::Deref};
 use sqlx::{Acquire, ConnectOptions, Connection, Executor};
 
 use crate::{
-    backend::Backend,
+    db::Backend,
     job::context::FenceCtx,
-    tx::{
+    lease::tx::{
         fenced::FencedTx,
         returning::Returning,
         terminal_write::{Terminal, Written},
@@ -123,7 +123,10 @@ impl OfOneRun for Written {}
 #[cfg(feature = "postgres")]
 impl<D, L> OfOneRun for crate::job::on_driver::DriverCtx<'_, D, L> {}
 #[cfg(feature = "postgres")]
-impl<D: crate::driver::Driver, L> OfOneRun for crate::tx::on_driver::DriverTx<'_, D, L> {}
+impl<D: crate::lease::driver::Driver, L> OfOneRun
+    for crate::lease::tx::on_driver::DriverTx<'_, D, L>
+{
+}
 
 /// A tuple with a raw handle at position `N`, or a wrapper of one. An implementation of
 /// [`RawHandle`] per position would overlap, so position 0 is `RawHandle` itself and the others

@@ -20,12 +20,12 @@ pub trait Bypasses {
 }
 
 #[cfg(any(feature = "postgres", feature = "sqlx08-mysql"))]
-impl<D> Seals for crate::sealed::Fenced<D> {
+impl<D> Seals for crate::lease::sealed::Fenced<D> {
     type Pool = D;
 }
 
 #[cfg(feature = "postgres")]
-impl<D: crate::driver::Driver, L> Seals for crate::tx::on_driver::DriverTx<'_, D, L> {
+impl<D: crate::lease::driver::Driver, L> Seals for crate::lease::tx::on_driver::DriverTx<'_, D, L> {
     type Pool = D;
 }
 

@@ -7,7 +7,10 @@ use std::ops::{Deref, DerefMut};
 
 use futures_util::future::BoxFuture;
 
-use crate::{driver::Driver, error::Error, sealed::Fenced};
+use crate::{
+    base::error::Error,
+    lease::{driver::Driver, sealed::Fenced},
+};
 
 /// No type implements this trait, and other crates cannot name it.
 #[diagnostic::on_unimplemented(

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use crate::model::lease::Untyped;
+use crate::base::model::lease::Untyped;
 
 /// The lease of a job whose attribute names it by a template.
 #[must_use]
@@ -51,7 +51,7 @@ mod tests {
     use proptest::{prelude::*, sample::select, test_runner::RngSeed};
 
     use super::*;
-    use crate::model::lease::{Lease, LeaseName};
+    use crate::base::model::lease::{Lease, LeaseName};
 
     const SEPARATORS: &[&str] = &[":", "::", ":é", ":é:", "é"];
 

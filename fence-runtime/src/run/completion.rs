@@ -6,14 +6,17 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    backend::{done, run_work::RunWork, steps},
-    error::{Error, ErrorKind},
-    limits::jittered,
-    prune,
-    run::prepared::Prepared,
-    run_state::{JobEnd, Progress, Stage, TxEnd, loss::Loss},
-    state::{active_run::Run, shared::Shared, ticket::Ticket},
-    tx::admission::why_refused,
+    base::{
+        error::{Error, ErrorKind},
+        limits::jittered,
+    },
+    db::done,
+    lease::{
+        run_state::{JobEnd, Progress, Stage, TxEnd, loss::Loss},
+        state::{active_run::Run, shared::Shared, ticket::Ticket},
+        tx::admission::why_refused,
+    },
+    work::{job_spec::Prepared, prune, run_work::RunWork, sql::steps},
 };
 
 /// How long a run retries the write of its completion record.

@@ -10,25 +10,29 @@ use futures_util::{
 use tokio::{sync::oneshot, task::unconstrained, time::sleep_until};
 use tracing::Instrument;
 
-use super::{Judged, acquire, completion, conclude, interruption, release, start};
+use super::{Judged, completion, conclude, interruption, release};
 use crate::{
-    connection::budget::as_one_job,
-    error::{Error, ErrorKind},
-    fenced_pool::{self, run::NotDrained},
+    base::{
+        error::{Error, ErrorKind},
+        model::lease::{FenceToken, Lease, LeaseName, Settings},
+        telemetry::reporting::Reporting,
+    },
+    db::connection::budget::as_one_job,
     job::{FencedJob, Start, context::FenceCtx},
-    model::lease::{FenceToken, Lease, LeaseName, Settings},
-    prune,
-    run::{
-        ending::Driven,
-        error::RunError,
-        prepared::{Caller, Prepared},
-        started::Started,
+    lease::{
+        acquire,
+        fenced_pool::{self, run::NotDrained},
+        run_error::RunError,
+        state::{
+            active_run::{BodyEnd, Holding},
+            shared::{CountedRun, Shared},
+        },
     },
-    state::{
-        active_run::{BodyEnd, Holding},
-        shared::{CountedRun, Shared},
+    run::{ending::Driven, started::Started},
+    work::{
+        job_spec::{Caller, Prepared},
+        prune, start,
     },
-    telemetry::reporting::Reporting,
 };
 
 /// Checks a job's settings.

@@ -6,7 +6,7 @@ use std::future::pending;
 use tokio::time::sleep_until;
 
 use super::log;
-use crate::state::active_run::{BodyEnd, Run};
+use crate::lease::state::active_run::{BodyEnd, Run};
 
 /// Resolves if the job lingers, and logs that once for all callers.
 pub(crate) async fn detect(run: &Run) {

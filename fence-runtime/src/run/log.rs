@@ -4,26 +4,26 @@ use std::fmt;
 
 use tracing::{Span, debug, error, info, warn};
 
-use super::{
-    ending::{Judged, Panic, error_text, message_of},
-    error::{Contended, RunError},
-    tracking::given_up_event,
-};
+use super::ending::{Judged, Panic, error_text, message_of};
 use crate::{
-    backend::run_work::RunWork,
-    error::ErrorKind,
-    model::{
-        lease::LeaseName,
-        name_rules::ROW_ADVICE,
-        run_end::{RunEnd, WorkEnd, outcome::PANICKED},
+    base::{
+        error::ErrorKind,
+        model::{
+            lease::LeaseName,
+            name_rules::ROW_ADVICE,
+            run_end::{RunEnd, WorkEnd, outcome::PANICKED},
+        },
+        telemetry::{
+            Telemetry,
+            given_up::{Expected, GivenUp},
+        },
     },
-    plan::changes::exhausted,
-    run_state::{Report, RunState, Stop, Verdict},
-    state::active_run::Run,
-    telemetry::{
-        Telemetry,
-        given_up::{Expected, GivenUp},
+    lease::{
+        run_error::{Contended, RunError},
+        run_state::{Report, RunState, Stop, Verdict},
+        state::active_run::Run,
     },
+    work::{plan::changes::exhausted, run_work::RunWork, tracking::given_up_event},
 };
 
 /// Log filters name this target, so it does not follow the module path.

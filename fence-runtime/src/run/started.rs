@@ -10,12 +10,16 @@ use super::{
     log,
 };
 use crate::{
-    keeper::Ending,
-    limits::LONGEST_NOTE,
-    model::run_end::{RunEnd, WorkEnd, outcome},
-    run_state::{JobEnd, Report, Verdict, loss::Loss},
-    state::active_run::{Holding, Run},
-    telemetry::mark_failed,
+    base::{
+        limits::LONGEST_NOTE,
+        model::run_end::{RunEnd, WorkEnd, outcome},
+        telemetry::mark_failed,
+    },
+    lease::{
+        keeper::Ending,
+        run_state::{JobEnd, Report, Verdict, loss::Loss},
+        state::active_run::{Holding, Run},
+    },
 };
 
 /// Log filters name this target, so it does not follow the module path.

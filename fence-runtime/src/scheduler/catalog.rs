@@ -15,10 +15,12 @@ use super::{
     source::{Factory, Invalid, List, Listed, NAMELESS},
 };
 use crate::{
-    error::{Error, ErrorKind},
-    model::lease::LeaseName,
-    plan::{amend::Amendment, on_track::OnTrack, request::RunRequest, rows::WorkKind},
-    state::{lease_registry::SeenLeases, name_cache::Pinned},
+    base::{
+        error::{Error, ErrorKind},
+        model::lease::LeaseName,
+    },
+    lease::state::{lease_registry::SeenLeases, name_cache::Pinned},
+    work::plan::{amend::Amendment, on_track::OnTrack, request::RunRequest, rows::WorkKind},
 };
 
 /// How many invalid jobs one reload logs.

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::core::Now;
-use crate::{model::micros::micros, plan::snapshot::CLOCK_TOLERANCE};
+use crate::{base::model::micros::micros, work::plan::snapshot::CLOCK_TOLERANCE};
 
 pub(super) struct Clock {
     started: Instant,

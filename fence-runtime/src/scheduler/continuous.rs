@@ -1,8 +1,8 @@
 //! Marks a job as one that should always run.
 
 use crate::{
+    base::model::{lease::LeaseOptions, work::Work},
     job::{FencedJob, Start, context::FenceCtx},
-    model::{lease::LeaseOptions, work::Work},
 };
 
 pub(super) struct Continuous<J>(pub(super) J);

@@ -34,14 +34,17 @@ use super::{
     source::List,
 };
 use crate::{
-    backend::finished::Stored,
-    error::Error,
-    model::micros::micros,
-    plan::amend::Amendment,
-    prune,
-    run::{acquire::batch::BatchResponse, error::NotStarted},
-    state::{active_run::Holding, shared::Shared},
-    telemetry::{given_up::Hook, reporting::Reporting},
+    base::{
+        error::Error,
+        model::micros::micros,
+        telemetry::{given_up::Hook, reporting::Reporting},
+    },
+    lease::{
+        acquire::batch::BatchResponse,
+        run_error::NotStarted,
+        state::{active_run::Holding, shared::Shared},
+    },
+    work::{plan::amend::Amendment, prune, sql::finished::Stored},
 };
 
 pub(super) type Task<'a> = BoxFuture<'a, Response<'a>>;

@@ -6,11 +6,15 @@ use std::{cmp::Reverse, collections::HashMap};
 
 use super::core::JobId;
 use crate::{
-    backend::{Identity, finished::Stored, run_work::RunWork},
-    model::micros::micros,
-    plan::{
-        Idle, Step,
-        snapshot::{CLOCK_TOLERANCE, Snapshot},
+    base::model::micros::micros,
+    db::Identity,
+    work::{
+        plan::{
+            Idle, Step,
+            snapshot::{CLOCK_TOLERANCE, Snapshot},
+        },
+        run_work::RunWork,
+        sql::finished::Stored,
     },
 };
 

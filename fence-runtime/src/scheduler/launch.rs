@@ -9,19 +9,22 @@ use super::{
     planning::{Candidate, Planned},
 };
 use crate::{
-    backend::{Dialect, Identity, run_work::RunWork},
-    error::Error,
-    plan::on_track::OnTrack,
-    run::{
+    base::error::Error,
+    db::{Dialect, Identity},
+    lease::{
         acquire::batch::{BatchResponse, Startable},
-        error::{NotStarted, RunError},
-        prepared::Prepared,
-        start::{self, acquire_batch},
+        run_error::{NotStarted, RunError},
+        state::{
+            active_run::{Holding, Run},
+            shared::{CountedRun, is_lost_response},
+            workers::WorkersBehind,
+        },
     },
-    state::{
-        active_run::{Holding, Run},
-        shared::{CountedRun, is_lost_response},
-        workers::WorkersBehind,
+    work::{
+        job_spec::Prepared,
+        plan::on_track::OnTrack,
+        run_work::RunWork,
+        start::{self, acquire_batch},
     },
 };
 

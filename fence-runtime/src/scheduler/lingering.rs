@@ -11,10 +11,7 @@ use super::{
     launch::Ran,
     planning::Candidate,
 };
-use crate::{
-    run::{lingering, prepared::Prepared},
-    state::active_run::Run,
-};
+use crate::{lease::state::active_run::Run, run::lingering, work::job_spec::Prepared};
 
 /// How many runs can continue without a slot. Each may hold a socket, so further ones keep theirs.
 pub(super) const MOST_WITHOUT_SLOT: usize = 64;

@@ -12,7 +12,7 @@ use super::{
     event_loop::{EventLoop, Response},
     source::{self, List, Source},
 };
-use crate::{limits::jittered, state::shared::Advice};
+use crate::{base::limits::jittered, lease::state::shared::Advice};
 
 /// The longest delay after a list has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

@@ -1,5 +1,5 @@
 //! Remembers which jobs share their schedule row with an undeclared name, and reports at each
-//! reload that they are still in use. See [`conflict`](crate::plan::conflict).
+//! reload that they are still in use. See [`conflict`](crate::work::plan::conflict).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +12,12 @@ use super::{
     event_loop::{EventLoop, Response},
 };
 use crate::{
-    backend::live_names::{MOST_SIGHTINGS, Reporter},
-    model::{lease::LeaseName, micros::micros},
-    plan::{conflict::Sighting, rules::Rules, snapshot::Snapshot},
-    run::sightings,
+    base::model::{lease::LeaseName, micros::micros},
+    work::{
+        plan::{conflict::Sighting, rules::Rules, snapshot::Snapshot},
+        sightings,
+        sql::live_names::{MOST_SIGHTINGS, Reporter},
+    },
 };
 
 /// A name counts as live for this many reloads after a report, and for `LIVE_MARGIN` more.

@@ -11,8 +11,8 @@ use super::{
     finished::{Expected, Losses},
 };
 use crate::{
-    backend::finished::{self, Stored},
-    error::Error,
+    base::error::Error,
+    work::sql::finished::{self, Stored},
 };
 
 /// In microseconds. It bounds the cost for a scheduler with many lists or frequent reloads.

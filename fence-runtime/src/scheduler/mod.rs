@@ -23,12 +23,14 @@ use self::{
     source::Source,
 };
 use crate::{
-    backend::Backend,
-    error::Error,
+    base::{
+        error::Error,
+        telemetry::{given_up::GivenUp, reporting::DueRuns},
+    },
+    db::Backend,
     fence::Fence,
     job::FencedJob,
-    state::shared::Shared,
-    telemetry::{given_up::GivenUp, reporting::DueRuns},
+    lease::state::shared::Shared,
 };
 
 mod catalog;

@@ -18,11 +18,15 @@ use super::{
     source,
 };
 use crate::{
-    error::{Error, ErrorKind},
-    limits::PRUNE_TIMEOUT,
-    plan::{DueWork, rules::InPass},
-    prune,
-    telemetry::reporting::DueRuns,
+    base::{
+        error::{Error, ErrorKind},
+        limits::PRUNE_TIMEOUT,
+        telemetry::reporting::DueRuns,
+    },
+    work::{
+        plan::{DueWork, rules::InPass},
+        prune,
+    },
 };
 
 /// The longest poll interval of a pass. Its wait for a lease lasts about 20 intervals.

@@ -13,21 +13,21 @@ use super::{
     source::Body,
 };
 use crate::{
-    backend::Dialect,
-    error::Error,
-    plan::{
-        Plan, Step,
-        amend::Amendment,
-        attempt::Attempt,
-        on_track::OnTrack,
-        snapshot::{LeaseState, Snapshot},
-    },
-    run::{
-        prepared::{Prepared, Scheduling},
+    base::error::Error,
+    db::Dialect,
+    lease::state::shared::{Shared, is_contention, is_lost_response},
+    work::{
+        job_spec::{Prepared, Scheduling},
+        plan::{
+            Plan, Step,
+            amend::Amendment,
+            attempt::Attempt,
+            on_track::OnTrack,
+            snapshot::{LeaseState, Snapshot},
+        },
         start::can_batch,
         tracking::decide,
     },
-    state::shared::{Shared, is_contention, is_lost_response},
 };
 
 type Decision = (Snapshot, Plan);

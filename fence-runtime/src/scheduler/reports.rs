@@ -16,19 +16,20 @@ use super::{
     planning::is_rejection,
 };
 use crate::{
-    error::Error,
-    limits::LONGEST_NOTE,
-    model::micros::micros,
-    order::Order,
-    plan::{
-        Step,
-        amend::{Amendment, amend},
-        snapshot::{Snapshot, Target},
+    base::{
+        error::Error, limits::LONGEST_NOTE, model::micros::micros, order::Order,
+        telemetry::reporting::Reporting, text::excerpt,
     },
-    run::{log::EARLIER_HOLDER, tracking::plan_and_save},
-    state::shared::Shared,
-    telemetry::reporting::Reporting,
-    text::excerpt,
+    lease::state::shared::Shared,
+    run::log::EARLIER_HOLDER,
+    work::{
+        plan::{
+            Step,
+            amend::{Amendment, amend},
+            snapshot::{Snapshot, Target},
+        },
+        tracking::plan_and_save,
+    },
 };
 
 const ROWS_AT_ONCE: usize = 200;

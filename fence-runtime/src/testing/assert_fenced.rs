@@ -6,7 +6,7 @@ use futures_util::future::LocalBoxFuture;
 use sqlx::error::BoxDynError;
 
 use super::{bypasses::Search, pool_writes, subject::Subject, trial::in_time};
-use crate::{backend::Backend, fence::Fence, job::FencedJob};
+use crate::{db::Backend, fence::Fence, job::FencedJob};
 
 #[doc = page!("api/testing.assert_fenced")]
 pub fn assert_fenced<J, S, F>(

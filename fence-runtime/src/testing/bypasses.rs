@@ -17,16 +17,18 @@ use super::{
     trial::{Trial, in_time, revoke},
 };
 use crate::{
-    backend::{
+    base::{
+        model::fault::{Fault, Point},
+        order::Order,
+    },
+    db::{
         Backend,
+        connection::hooks::Hooked,
         contents::{self, Contents, TableName},
         held_commit::{self, Cutoff},
         leases,
     },
-    connection::hooks::Hooked,
     job::FencedJob,
-    model::fault::{Fault, Point},
-    order::Order,
 };
 
 /// How often the kit checks whether a guard has reached its commit.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::model::fault::{Fault, Point};
+use crate::base::model::fault::{Fault, Point};
 
 /// A scenario that failed, or that could not be tested. `Debug` prints the message, so `unwrap` and
 /// `?` in a test show it. Needs the feature `testing`.

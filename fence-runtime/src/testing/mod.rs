@@ -7,6 +7,7 @@ mod failure;
 mod occurrence;
 mod pool_writes;
 mod scenarios;
+mod sql;
 mod stopping;
 mod subject;
 mod takeover;
@@ -22,4 +23,4 @@ pub use self::{
     takeover::takeover,
     transaction::{lease, transaction},
 };
-pub use crate::model::fault::{Fault, Point};
+pub use crate::base::model::fault::{Fault, Point};

@@ -1,8 +1,8 @@
 //! Runs a scheduled job for a chosen occurrence.
 
 use crate::{
+    base::model::{lease::LeaseOptions, work::Work},
     job::{FencedJob, Start, context::FenceCtx},
-    model::{lease::LeaseOptions, work::Work},
 };
 
 #[doc = page!("api/testing.occurrence")]

@@ -6,14 +6,17 @@ use super::{
     trial::{RunResult, in_time},
 };
 use crate::{
-    backend::{Backend, testing::end_delays},
-    error::Error,
+    base::{
+        error::Error,
+        model::{
+            fault::{Fault, Point},
+            lease::LeaseName,
+        },
+    },
+    db::Backend,
     fence::Fence,
     job::FencedJob,
-    model::{
-        fault::{Fault, Point},
-        lease::LeaseName,
-    },
+    testing::sql::end_delays,
 };
 
 #[doc = page!("api/testing.pause")]

@@ -15,16 +15,15 @@ use super::{
     trial::{Trial, revoke},
 };
 use crate::{
-    backend::{Backend, Purpose, testing::delete_attempts},
-    connection::hooks::Hooked,
-    fence::Fence,
-    job::FencedJob,
-    model::{
+    base::model::{
         fault::{Fault, Point},
         work::Work,
     },
-    run::error::RunError,
-    state::injector::Injector,
+    db::{Backend, Purpose, connection::hooks::Hooked},
+    fence::Fence,
+    job::FencedJob,
+    lease::{run_error::RunError, state::injector::Injector},
+    testing::sql::delete_attempts,
 };
 
 /// How long a task that the job has spawned and not awaited gets for its write.

@@ -7,10 +7,10 @@ use super::{
     trial::{RunResult, Trial, beside_paused_run, revoke},
 };
 use crate::{
+    base::model::fault::{Fault, Point},
     fence::Fence,
     job::FencedJob,
-    model::fault::{Fault, Point},
-    state::active_run::Run,
+    lease::state::active_run::Run,
 };
 
 #[doc = page!("api/testing.takeover")]

@@ -1,21 +1,22 @@
 //! A fenced transaction outside of a job.
 
 use crate::{
-    backend::Backend,
-    error::{Error, ErrorKind, FromFenceError},
+    base::{
+        error::{Error, ErrorKind, FromFenceError},
+        limits::TEST_TTL,
+        model::{
+            lease::{Lease, LeaseOptions, Settings, Untyped},
+            work::Work,
+        },
+    },
+    db::Backend,
     fence::Fence,
     job::context::FenceCtx,
-    limits::TEST_TTL,
-    model::{
-        lease::{Lease, LeaseOptions, Settings, Untyped},
-        work::Work,
-    },
-    run::{
-        error::RunError,
-        prepared::{Caller, Prepared},
+    lease::{run_error::RunError, tx::fenced::FencedTx},
+    work::{
+        job_spec::{Caller, Prepared},
         start,
     },
-    tx::fenced::FencedTx,
 };
 
 /// The lease of a job that names it with a string, for [`transaction`]. Needs the feature

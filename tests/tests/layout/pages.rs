@@ -36,9 +36,9 @@ fn examples_name_their_language_and_hide_no_line() {
 fn the_page_of_a_builder_names_each_setting() {
     let builders = [
         ("FenceBuilder", "fence/builder.rs"),
-        ("Protect", "model/protect.rs"),
+        ("Protect", "base/model/protect.rs"),
         ("Scheduler", "scheduler/mod.rs"),
-        ("TxOptions", "tx/fenced.rs"),
+        ("TxOptions", "lease/tx/fenced.rs"),
     ];
     for (builder, file) in builders {
         let page = read(&root().join(format!("fence-runtime/docs/api/{builder}.md")));

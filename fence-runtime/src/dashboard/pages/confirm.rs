@@ -14,9 +14,8 @@ use crate::{
         JobSummary, LeaseReport, Obstacle, OpenWork, PastOccurrence, UnfinishedCause,
         UnfinishedSummary,
     },
+    base::{error::Error, limits::LONGEST_NOTE},
     dashboard::link::{Action, Link},
-    error::Error,
-    limits::LONGEST_NOTE,
 };
 
 /// What the operator must know to decide.

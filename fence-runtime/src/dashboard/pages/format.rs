@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 
-use crate::{limits::LONGEST_NOTE, text::excerpt};
+use crate::base::{limits::LONGEST_NOTE, text::excerpt};
 
 pub(super) fn utc(time: SystemTime, format: &str) -> String {
     jiff::Timestamp::try_from(time)

@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{
     admin::{HistoryEntry, HistoryOutcome, LeaseReport, Obstacle, bounded_history::BoundedHistory},
+    base::model::pauses::RULE,
     dashboard::link::{Action, Entries, Link},
-    model::pauses::RULE,
 };
 
 pub(crate) fn page(view: View<'_>, history: &BoundedHistory) -> Page {

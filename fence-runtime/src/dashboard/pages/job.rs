@@ -12,9 +12,9 @@ use crate::{
     admin::{
         Failure, JobStatus, JobSummary, JobsPage, RecentPeriods, UnfinishedSummary, WorkAction,
     },
+    base::model::delay,
     dashboard::link::{Action, Entries, Link},
-    model::delay,
-    plan::rows::CONTINUOUS,
+    work::plan::rows::CONTINUOUS,
 };
 
 /// What the page shows.

@@ -13,8 +13,8 @@ use crate::{
         Failure, Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, Part, UnfinishedSummary,
         WorkAction,
     },
+    base::model::run_end::outcome::{LOST, SUCCEEDED},
     dashboard::link::{Action, Link},
-    model::run_end::outcome::{LOST, SUCCEEDED},
 };
 
 pub(super) fn health_tone(health: Health) -> &'static str {

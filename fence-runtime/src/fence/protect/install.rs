@@ -8,11 +8,15 @@ use tracing::{debug, info, warn};
 
 use super::{Plan, Rules, TARGET, plan::Change};
 use crate::{
-    backend::{Conn, Dialect, Purpose, Tables},
-    connection::connector::{Connector, close},
-    error::{Error, ErrorKind},
-    limits::{MIGRATION_RETRY_DELAY, jittered},
-    state::shared::database_error,
+    base::{
+        error::{Error, ErrorKind},
+        limits::{MIGRATION_RETRY_DELAY, jittered},
+    },
+    db::{
+        Conn, Dialect, Purpose, Tables,
+        connection::connector::{Connector, close},
+    },
+    lease::state::shared::database_error,
 };
 
 /// Retries a locked table for `timeout`. After an error the caller closes the connection, which

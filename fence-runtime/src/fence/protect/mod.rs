@@ -8,7 +8,7 @@ mod plan;
 pub(super) use install::install;
 pub(super) use plan::Plan;
 
-use crate::{
+use crate::base::{
     error::Error,
     model::protect::{Protect, Rule},
 };

@@ -5,14 +5,16 @@ use tracing::warn;
 
 use super::{Rules, TARGET};
 use crate::{
-    backend::{
+    base::{
+        error::{Error, ErrorKind},
+        model::{lease::MAX_NAME_BYTES, protect::Rule},
+        text::quoted,
+    },
+    db::{
         Conn, Dialect, Tables,
         protect::{Installed, Support, Table, Trigger},
     },
-    error::{Error, ErrorKind},
-    model::{lease::MAX_NAME_BYTES, protect::Rule},
-    state::shared::database_error,
-    text::quoted,
+    lease::state::shared::database_error,
 };
 
 /// What the database lacks. Without protections, reading it runs no query.

@@ -3,8 +3,8 @@
 use std::{ops::Deref, sync::Arc};
 
 use crate::{
-    model::lease::LeaseName,
-    plan::{request::RunRequest, rows::WorkKind},
+    base::model::lease::LeaseName,
+    work::plan::{request::RunRequest, rows::WorkKind},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,7 +1,7 @@
 //! What the event loop and the core send to each other.
 
 use super::{JobId, Key, Obstacle, PausedNames};
-use crate::{backend::requests::Cursor, plan::request::Pending};
+use crate::work::{plan::request::Pending, sql::requests::Cursor};
 
 /// The time in microseconds, by two clocks.
 #[derive(Clone, Copy, Debug, Default)]

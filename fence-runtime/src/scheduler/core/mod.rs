@@ -42,7 +42,7 @@ use self::{
     state::Entry,
     turns::Turn,
 };
-use crate::model::lease::LeaseName;
+use crate::base::model::lease::LeaseName;
 
 mod dispatch;
 #[cfg(any(test, feature = "testing"))]

@@ -1,7 +1,10 @@
 //! When to poll, and what a poll's result means for paused keys.
 
 use super::{Command, Core, Obstacle, PausedNames, State};
-use crate::{backend::requests::Cursor, order::Order, plan::request::Pending};
+use crate::{
+    base::order::Order,
+    work::{plan::request::Pending, sql::requests::Cursor},
+};
 
 /// In microseconds: the longest time between polls during an outage or a pause.
 const LONGEST_SHORT_INTERVAL: i64 = 5_000_000;

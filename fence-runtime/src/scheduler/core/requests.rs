@@ -10,11 +10,13 @@ use std::{
 
 use super::{Core, JobId, Key, Mode, State, queues::Lane, state::Mark};
 use crate::{
-    backend::requests::{Cursor, REQUESTS_READ},
-    order::Order,
-    plan::{
-        request::{Pending, RunRequest},
-        rows::WorkKind,
+    base::order::Order,
+    work::{
+        plan::{
+            request::{Pending, RunRequest},
+            rows::WorkKind,
+        },
+        sql::requests::{Cursor, REQUESTS_READ},
     },
 };
 

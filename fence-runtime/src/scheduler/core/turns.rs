@@ -1,7 +1,7 @@
 //! Lets the keys of one lease take turns. A lease has a [`Turn`] only while a key is using it.
 
 use super::{Core, Key, State, queues::Lanes};
-use crate::model::lease::LeaseName;
+use crate::base::model::lease::LeaseName;
 
 pub(super) struct Turn {
     pub(super) owner: Key,

@@ -1,4 +1,4 @@
-//! What fence relies on in each call of `backend/hidden_sqlx.rs`. `.ci/release` runs these tests
+//! What fence relies on in each call of `db/hidden_sqlx.rs`. `.ci/release` runs these tests
 //! against the newest sqlx.
 
 use std::sync::{

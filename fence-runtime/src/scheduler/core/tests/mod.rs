@@ -5,7 +5,7 @@ mod rules;
 mod world;
 
 use super::*;
-use crate::plan::{
+use crate::work::plan::{
     request::{Pending, RunRequest},
     rows::WorkKind,
 };

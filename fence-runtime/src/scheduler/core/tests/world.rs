@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::*;
-use crate::backend::requests::{Cursor, REQUESTS_READ};
+use crate::work::sql::requests::{Cursor, REQUESTS_READ};
 
 /// The ordinary lists. One more has the job [`CONTINUOUS`].
 pub(super) const LISTS: usize = 3;

@@ -1,0 +1,73 @@
+//! Records operator actions in the history.
+
+use super::{Select, Tables, Write};
+use crate::{
+    base::model::{lease::LeaseName, status_names::HistoryOutcome},
+    db::{Dialect, List, Note, values},
+    work::sql::columns::constant_table,
+};
+
+#[derive(Clone)]
+pub(crate) struct Action {
+    pub(crate) id: String,
+    pub(crate) lease: LeaseName,
+    pub(crate) job: Option<String>,
+    pub(crate) work_key: Option<String>,
+    pub(crate) request_id: Option<String>,
+    pub(crate) due_at: Option<i64>,
+    pub(crate) kind: HistoryOutcome,
+    pub(crate) actor: String,
+    pub(crate) reason: String,
+    pub(crate) retention: i64,
+}
+
+impl Action {
+    /// Matches its history entry `h`.
+    pub(super) fn is_entry(&self, dialect: Dialect) -> String {
+        let (lease, id) = (dialect.key(self.lease.as_str()), dialect.key(&self.id));
+        format!("h.lease_name = {lease} AND h.fence_token = 0 AND h.id = {id}")
+    }
+}
+
+/// Inserts the entries that meet a condition on their alias `v`. It is safe to repeat.
+pub(super) fn insert(tables: &Tables, actions: &[Action], condition: &str) -> String {
+    let columns = "lease_name id job work_key request_id due_at outcome holder detail retention";
+    let rows = actions.iter().map(|it| {
+        values!(
+            lease_name: it.lease, id: it.id, job: it.job.as_deref().unwrap_or_default(),
+            work_key: it.work_key, request_id: it.request_id, due_at: it.due_at,
+            outcome: it.kind.as_str(), holder: Note(&it.actor), detail: Note(&it.reason),
+            retention: it.retention,
+        )
+    });
+    format!(
+        "INSERT INTO {history} (lease_name, fence_token, id, job, work_key, request_id, due_at, \
+            outcome, holder, detail, started_at, kept_until) \
+         SELECT lease_name, 0, id, job, work_key, request_id, due_at, \
+            outcome, holder, detail, {now}, {now} + retention \
+         FROM {} WHERE {condition} AND NOT EXISTS (SELECT 1 FROM {history} h \
+            WHERE h.lease_name = v.lease_name AND h.fence_token = 0 AND h.id = v.id)",
+        constant_table(tables.dialect, &Vec::from_iter(columns.split(' ')), rows),
+        history = tables.history(),
+        now = tables.dialect.now()
+    )
+}
+
+pub(crate) fn record(tables: &Tables, action: Action) -> Write {
+    Write { sql: List::text(insert(tables, &[action], "1 = 1")), decode: |_| Ok(()) }
+}
+
+/// Whether a job has had this name on this lease, or on any.
+pub(crate) fn find_job(tables: &Tables, lease: Option<&LeaseName>, job: &str) -> Select<()> {
+    let lease =
+        lease.map(|lease| format!(" AND lease_name = {}", tables.dialect.key(lease.as_str())));
+    let is_job = format!("job = {}{}", tables.dialect.key(job), lease.unwrap_or_default());
+    let sql = format!(
+        "SELECT 1 FROM (SELECT 1 AS one) one \
+         WHERE EXISTS (SELECT 1 FROM {} WHERE is_shared IN (0, 1) AND {is_job}) \
+            OR EXISTS (SELECT 1 FROM {} WHERE {is_job})",
+        tables.names(),
+        tables.work()
+    );
+    Select { sql, decode: |_| Ok(()) }
+}

@@ -1,0 +1,163 @@
+//! Binds a job's name to a schedule row. All names of a row are one job from then on.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    changes::{Changes, ScheduleChange},
+    rows::{JobState, NameRow, ScheduleRow},
+    rules::Rules,
+    snapshot::{Details, Snapshot},
+};
+use crate::base::model::schedule::Schedule;
+
+pub(super) enum Binding {
+    /// The name is bound to this row, or the changes bind it and register the row.
+    Own(Box<ScheduleRow>),
+    /// The changes bind the name to the row of another name.
+    Joined,
+    NeedsDetails,
+    /// The row with the job's schedule may belong to a job in a list that has not loaded.
+    AwaitsLists,
+}
+
+impl Snapshot {
+    /// A name whose row has only shown an error is not bound for good: once the job is valid, its
+    /// schedule may show that it was renamed.
+    pub(crate) fn is_bound(&self) -> bool {
+        let has_other_names = self.name.as_ref().is_some_and(|it| it.is_shared);
+        self.schedule.as_ref().is_some_and(|it| it.schedule.is_some() || has_other_names)
+    }
+
+    /// The stored row of the job, or else a new one.
+    pub(super) fn own_row(&self, details: &Details, job: &str) -> ScheduleRow {
+        self.schedule.clone().unwrap_or_else(|| {
+            let ids = details.jobs.iter().map(|it| it.schedule_id);
+            let last = ids.chain(details.names.iter().map(|it| it.schedule_id)).max();
+            // An operator may have deleted the row that the name is bound to.
+            let id =
+                self.name.as_ref().map_or(last.unwrap_or(0).saturating_add(1), |it| it.schedule_id);
+            ScheduleRow::new(&self.lease_name, id, job, self.now)
+        })
+    }
+
+    pub(super) fn name_row(&self, job: &str, schedule_id: i64, is_shared: bool) -> NameRow {
+        let (lease_name, job) = (self.lease_name.clone(), job.to_owned());
+        NameRow { lease_name, job, schedule_id, is_shared, bound_at: self.now }
+    }
+}
+
+impl Details {
+    fn has_name(&self, row: &ScheduleRow, name: &str) -> bool {
+        self.names.iter().any(|it| it.schedule_id == row.schedule_id && it.job == name)
+    }
+
+    /// The lease's other rows. A name is never bound to another job of its own process.
+    fn joinable(&self, rules: Rules<'_>, own: &ScheduleRow) -> Vec<&ScheduleRow> {
+        let is_neighbour = |row: &ScheduleRow| {
+            rules.is_neighbour(&row.job) || rules.neighbours.iter().any(|it| self.has_name(row, it))
+        };
+        let others = self.jobs.iter().filter(|row| row.schedule_id != own.schedule_id);
+        others.filter(|row| !is_neighbour(row)).collect()
+    }
+}
+
+/// `schedule` is the text of the job's schedule.
+pub(super) fn bind(
+    of: &Snapshot,
+    rules: Rules<'_>,
+    schedule: &str,
+    changes: &mut Changes,
+) -> Binding {
+    if let Some(row) = of.schedule.as_ref().filter(|_| of.is_bound()) {
+        return apply_late_rename(of, rules, row, changes);
+    }
+    let (Some(details), job) = (&of.details, &*rules.policy.job) else {
+        return Binding::NeedsDetails;
+    };
+    let own = of.own_row(details, job);
+    let others = details.joinable(rules, &own);
+    let row_of = |name: &str| others.iter().find(|row| details.has_name(row, name)).copied();
+    let mut renamed_from = rules.policy.renamed_from.iter().map(|it| &**it);
+    let mut elsewhere = details.names_elsewhere.iter().map(String::as_str);
+    let mut unbound = Vec::from_iter(renamed_from.clone().chain(elsewhere.clone()));
+    unbound
+        .retain(|name| !rules.is_neighbour(name) && details.names.iter().all(|it| it.job != *name));
+    unbound.sort_unstable();
+    unbound.dedup();
+
+    let same_schedule = others.iter().copied().filter(|row| has_keys_of(row, schedule));
+    let declared = renamed_from.find_map(row_of);
+    let joined = declared
+        .or_else(|| same_schedule.max_by_key(|row| (!row.is_retired(), row.updated_at)))
+        .or_else(|| elsewhere.find_map(row_of));
+    if rules.awaits_lists && joined.is_some() && declared.is_none() {
+        return Binding::AwaitsLists;
+    }
+    let id = joined.unwrap_or(&own).schedule_id;
+    let is_shared = joined.is_some() || !unbound.is_empty();
+    // The job's other names are bound too, so that their pauses and a revert find this row.
+    let names = (of.name.is_none() || joined.is_some()).then_some(job).into_iter().chain(unbound);
+    changes.names = names.map(|name| of.name_row(name, id, is_shared)).collect();
+    if let Some(joined) = joined {
+        changes.placeholder = of.name.as_ref().map(|it| it.schedule_id);
+        let mut row = joined.clone();
+        // The job has been back since its rejection under this name.
+        if own.state == JobState::Rejected && joined.is_retired() {
+            row.job = job.to_owned();
+            row.revive(own.state_since, own.state_since);
+        }
+        // Even an unchanged row gets a new version, so that a replica that plans from memory reads
+        // the new name.
+        changes.schedule = Some(ScheduleChange::of_row(joined.clone(), row));
+        return Binding::Joined;
+    }
+    let lacking = others.iter().find(|row| row.required && row.schedule.is_some());
+    changes.possible_former_name = lacking.map(|row| row.job.clone());
+    Binding::Own(own.into())
+}
+
+/// Applies the names that `renamed_from` has gained since the job's name was bound to `own`.
+fn apply_late_rename(
+    of: &Snapshot,
+    rules: Rules<'_>,
+    own: &ScheduleRow,
+    changes: &mut Changes,
+) -> Binding {
+    let job = &rules.policy.job;
+    let is_late = |name: &&Arc<str>| {
+        *name != job && !rules.is_neighbour(name) && !of.other_names.contains(name)
+    };
+    let late = BTreeSet::from_iter(rules.policy.renamed_from.iter().filter(is_late));
+    if late.is_empty() {
+        return Binding::Own(own.clone().into());
+    }
+    let Some(details) = &of.details else { return Binding::NeedsDetails };
+    let others = details.joinable(rules, own);
+    let former = rules.policy.renamed_from.iter().find_map(|name| {
+        let row =
+            others.iter().find(|row| row.schedule.is_some() && details.has_name(row, name))?;
+        Some((name, *row))
+    });
+    // Periods that two rows have assigned can overlap, so such rows cannot become one.
+    let has_started = own.ordinal > 0 || own.assigned_until.is_some() || own.is_continuous();
+    if let Some((_, former)) = former.filter(|_| !has_started) {
+        let names = [job].into_iter().chain(&of.other_names);
+        changes.names = names.map(|name| of.name_row(name, former.schedule_id, true)).collect();
+        changes.abandoned = Some(own.clone());
+        changes.schedule = Some(ScheduleChange::of_row(former.clone(), former.clone()));
+        return Binding::Joined;
+    }
+    changes.late_former_name = former.map(|(name, _)| name.to_string());
+    let unbound = late.into_iter().filter(|name| details.names.iter().all(|it| it.job != ***name));
+    changes.names = unbound.map(|name| of.name_row(name, own.schedule_id, true)).collect();
+    Binding::Own(own.clone().into())
+}
+
+/// Whether the row has this schedule, or had it before an outdated replica replaced it. The zone is
+/// no part of a work key, so it does not count.
+pub(super) fn has_keys_of(row: &ScheduleRow, schedule: &str) -> bool {
+    [&row.schedule, &row.newer_schedule].into_iter().flatten().any(|stored| {
+        let both = Schedule::parse(stored).ok().zip(Schedule::parse(schedule).ok());
+        stored == schedule || both.is_some_and(|(stored, own)| stored.has_keys_of(&own))
+    })
+}

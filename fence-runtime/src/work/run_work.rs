@@ -1,0 +1,140 @@
+//! The work of one run, which supplies the lease with the statements for its rows.
+
+use std::{
+    any::Any,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
+
+use super::sql::{
+    history::{FIND_SUCCESS, LOG_LATE_ERROR, LOG_LOST},
+    steps,
+    transitions::{self, FIND_GIVEN_UP, FIND_HELD_BACK, READ_ATTEMPT},
+};
+use crate::{
+    base::model::{micros::micros, run_end::RunEnd, run_info::RunInfo, unused_steps::UnusedSteps},
+    db::{
+        AfterRelease, Bookkeeping, Claim, Identity, List, Response, Statement, Values, WorkStart,
+        values,
+    },
+    work::plan::{
+        attempt::{Attempt, Basis},
+        rows::{WorkKind, WorkRow},
+    },
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct RunWork {
+    /// What the acquire stores. `None` if attempts are not counted.
+    pub(crate) attempt: Option<Arc<Attempt>>,
+    /// No plan has read the row of this `once` work, so the acquire checks that it may start.
+    pub(crate) checks_row: bool,
+    /// Work that started without a row gets one at its first step, or when its job gives it up or
+    /// postpones it.
+    pub(crate) late_attempt: OnceLock<Arc<Attempt>>,
+    /// The run has read its steps.
+    pub(crate) has_read_steps: AtomicBool,
+    pub(crate) unused_steps: UnusedSteps,
+}
+
+impl RunWork {
+    pub(crate) fn of(id: &Identity) -> &Self {
+        (&*id.bookkeeping as &dyn Any).downcast_ref().expect("every run is acquired with its work")
+    }
+
+    /// The attempt that the acquire or the run has stored.
+    pub(crate) fn stored_attempt(&self) -> Option<&Arc<Attempt>> {
+        self.attempt.as_ref().or(self.late_attempt.get())
+    }
+
+    /// The attempt to store for work that has a key but no row yet.
+    pub(crate) fn missing_attempt(&self, id: &Identity, info: &RunInfo) -> Option<Arc<Attempt>> {
+        let key = info.work_key.as_ref()?;
+        if self.attempt.as_ref().is_some_and(|it| it.row().public_key().is_some()) {
+            return None;
+        }
+        let row = WorkRow {
+            retention: id.work.as_ref().and_then(|work| work.kept).map(micros),
+            attempts: 1,
+            ..WorkRow::new(id.name.as_str(), &info.job, WorkKind::Once, key, 0)
+        };
+        Some(Attempt::unplanned(Basis::Late, row, None).into())
+    }
+
+    /// Whether the work is known to have used steps, in this run or an earlier one.
+    pub(crate) fn has_steps(&self) -> bool {
+        self.has_read_steps.load(SeqCst)
+            || self.attempt.as_ref().is_some_and(|it| it.row().has_steps)
+    }
+
+    /// For a rerun, this is not the key of its completion record.
+    pub(super) fn work_key<'a>(&'a self, id: &'a Identity) -> Option<&'a str> {
+        let planned = self.attempt.as_ref().and_then(|it| it.row().public_key());
+        planned.or(id.work.as_ref().map(|work| &*work.key))
+    }
+
+    fn has_history(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|it| it.history.is_some())
+    }
+}
+
+impl Bookkeeping for RunWork {
+    fn after_take(&self, claim: &Claim, holder: &str) -> List {
+        self.attempt.iter().map(|attempt| transitions::start(claim, attempt, holder)).collect()
+    }
+
+    fn after_acquire(&self, claim: &Claim, holder: &str, values: &Values) -> List {
+        let mut list = self.after_take(claim, holder);
+        if let Some(attempt) = &self.attempt {
+            let key = &attempt.row().work_key;
+            let run = values!(lease: claim.name, owner: claim.owner, work_key: key);
+            list = list.and(&[READ_ATTEMPT], &run).and_if(self.has_history(), &[LOG_LOST], &run);
+        }
+        list.and_if(self.checks_row, &[FIND_HELD_BACK], values)
+    }
+
+    fn read_start(&self, response: &Response) -> sqlx::Result<WorkStart> {
+        let attempt = response.int("attempts")?;
+        // The work is dismissed, postponed, or given up by its job.
+        let is_held_back = response.int("is_held_back")? == Some(1);
+        let is_attempt_missing = self.attempt.is_some() && attempt.is_none();
+        Ok(WorkStart {
+            attempt,
+            has_earlier_steps: response.int("has_earlier_steps")? == Some(1),
+            is_outdated: is_held_back || is_attempt_missing,
+        })
+    }
+
+    fn after_record(&self, id: &Identity) -> List {
+        steps::prune(id)
+    }
+
+    fn after_success(&self, id: &Identity) -> List {
+        let attempts = self.attempt.iter().chain(self.late_attempt.get());
+        attempts.map(|attempt| transitions::succeed(id, attempt)).collect()
+    }
+
+    fn log_success(&self, id: &Identity) -> List {
+        match self.stored_attempt().and_then(|it| it.history) {
+            Some(history) => transitions::log_success(id, history, self.unused_steps.note()),
+            None => List::default(),
+        }
+    }
+
+    fn find_success(&self) -> Option<Statement> {
+        self.has_history().then_some(FIND_SUCCESS)
+    }
+
+    fn log_late_error(&self, values: &Values) -> List {
+        List::default().and_if(self.has_history(), &[LOG_LATE_ERROR], values)
+    }
+
+    fn after_release(&self, claim: &Claim, end: Option<&RunEnd>) -> AfterRelease {
+        let Some(attempt) = self.stored_attempt() else { return AfterRelease::default() };
+        let statements = transitions::after_release(claim, attempt, end);
+        let find_given_up = statements.has(&[FIND_GIVEN_UP]).then_some(FIND_GIVEN_UP);
+        AfterRelease { statements, find_given_up }
+    }
+}
