@@ -11,14 +11,14 @@ use tokio::{runtime::Handle, time::timeout};
 use crate::{
     base::error::{Error, ErrorKind},
     db::{Backend, Pooler, connection::read_only::TypedReadOnly},
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
 };
 
 /// How often the pool takes over the service's connect options. Each run's start does so too.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See [`Fence::read_only_pool`](crate::Fence::read_only_pool).
-pub(super) fn pool<DB: Backend>(shared: &Arc<Shared>) -> Result<Pool<DB>, Error> {
+pub(super) fn pool<DB: Backend>(shared: &Arc<FenceState>) -> Result<Pool<DB>, Error> {
     if shared.connections.job_settings().pooler == Pooler::Transaction {
         let message = "a pooler in transaction mode shares its sessions, so fence cannot make \
                 them read-only. Give your jobs a pool that logs in as another role, after \
@@ -38,7 +38,7 @@ pub(super) fn pool<DB: Backend>(shared: &Arc<Shared>) -> Result<Pool<DB>, Error>
 }
 
 /// Updates the read-only pool until the fence is dropped, or the service's pool is `closed`.
-async fn follow_service_pool(fence: Weak<Shared>, mut closed: CloseEvent) {
+async fn follow_service_pool(fence: Weak<FenceState>, mut closed: CloseEvent) {
     loop {
         let is_closed = timeout(UPDATE_INTERVAL, &mut closed).await.is_ok();
         let Some(shared) = fence.upgrade() else { return };

@@ -12,7 +12,7 @@ use crate::{
         limits::DISCONNECT_TIMEOUT,
         model::lease::{FenceToken, LeaseName},
     },
-    lease::{keeper::held_lease::HeldLease, state::shared::Shared},
+    lease::{keeper::held_lease::HeldLease, state::shared::FenceState},
 };
 
 /// How long a shutdown waits after its grace period for the end of the jobs that it drops, and
@@ -23,7 +23,10 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const TARGET: &str = "fence_runtime::shutdown";
 
 /// See [`Fence::shutdown`](crate::Fence::shutdown).
-pub(super) fn shut_down(shared: &Shared, grace_period: Duration) -> BoxFuture<'_, Vec<Unfinished>> {
+pub(super) fn shut_down(
+    shared: &FenceState,
+    grace_period: Duration,
+) -> BoxFuture<'_, Vec<Unfinished>> {
     Box::pin(async move {
         info!(target: TARGET, grace = ?grace_period, "shutting down");
         shared.stopping.begin(grace_period);
@@ -65,7 +68,7 @@ pub(super) fn shut_down(shared: &Shared, grace_period: Duration) -> BoxFuture<'_
 
 /// Closes the fence's connections once its pool is `closed` and the last run has ended, so that a
 /// test's database can be dropped without a shutdown.
-pub(super) async fn disconnect_with_pool(fence: Weak<Shared>, closed: CloseEvent) {
+pub(super) async fn disconnect_with_pool(fence: Weak<FenceState>, closed: CloseEvent) {
     closed.await;
     let Some(shared) = fence.upgrade() else { return };
     shared.runs_ended().await;

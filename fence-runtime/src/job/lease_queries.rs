@@ -13,14 +13,14 @@ use crate::{
     db::{LeaseRow, leases},
     lease::{
         run_state::{Event, Refusal, RunState, loss::Loss},
-        state::{active_run::Run, shared::Shared},
+        state::{active_run::Run, shared::FenceState},
         tx::admission::refused,
     },
 };
 
 /// See [`FenceCtx::check`](crate::FenceCtx::check).
 pub(crate) fn check<'a>(
-    shared: &'a Shared,
+    shared: &'a FenceState,
     run: &'a Run,
 ) -> BoxFuture<'a, Result<Duration, Error>> {
     Box::pin(async move {
@@ -65,7 +65,7 @@ fn check_completion(run: &Run) -> Result<(), Error> {
 
 /// See [`FenceCtx::progress`](crate::FenceCtx::progress).
 pub(crate) fn store_progress<'a>(
-    shared: &'a Shared,
+    shared: &'a FenceState,
     run: &'a Run,
     text: &'a str,
 ) -> BoxFuture<'a, Result<(), Error>> {

@@ -13,10 +13,10 @@ use crate::{
     db::done,
     lease::{
         run_state::{JobEnd, Progress, Stage, TxEnd, loss::Loss},
-        state::{active_run::Run, shared::Shared, ticket::Ticket},
+        state::{active_run::Run, shared::FenceState, ticket::Ticket},
         tx::admission::why_refused,
     },
-    work::{job_spec::Prepared, prune, run_work::RunWork, sql::steps},
+    work::{job_spec::JobSpec, prune, run_work::RunWork, sql::steps},
 };
 
 /// How long a run retries the write of its completion record.
@@ -26,7 +26,10 @@ const RECORD_DONE_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Writes the completion record, unless the job's last transaction has done so. The run succeeds
 /// only with that record. A run that has lost its lease gets an error here, and another run repeats
 /// the work.
-pub(super) async fn record_done(shared: &Shared, run: &Arc<Run>) -> Result<(), (JobEnd, Error)> {
+pub(super) async fn record_done(
+    shared: &FenceState,
+    run: &Arc<Run>,
+) -> Result<(), (JobEnd, Error)> {
     let id = &run.id;
     if id.work.is_none() || run.lease.is_released() {
         return Ok(());
@@ -63,7 +66,7 @@ pub(super) async fn record_done(shared: &Shared, run: &Arc<Run>) -> Result<(), (
 }
 
 /// Lets the completion report unused records, even if the job calls no step and so reads none.
-pub(crate) fn read_step_names<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture<'a, ()> {
+pub(crate) fn read_step_names<'a>(shared: &'a FenceState, run: &'a Run) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let id = &run.id;
         let failed = "the job's steps could not be read";
@@ -79,7 +82,7 @@ pub(crate) fn read_step_names<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture
     })
 }
 
-async fn lost(shared: &Shared, mut ticket: Ticket) -> (JobEnd, Error) {
+async fn lost(shared: &FenceState, mut ticket: Ticket) -> (JobEnd, Error) {
     let run = ticket.run();
     let loss = why_refused(shared, &run.id).await.or_else(|| shared.seen.earlier_loss(run));
     let consequence = "; the job returned Ok, but this run has not marked its work as done, so \
@@ -93,8 +96,8 @@ async fn lost(shared: &Shared, mut ticket: Ticket) -> (JobEnd, Error) {
 
 /// Prunes the lease's completion records after a run, or after finding its work done.
 pub(crate) fn prune_records<'a>(
-    shared: &'a Shared,
-    job: &'a Prepared,
+    shared: &'a FenceState,
+    job: &'a JobSpec,
     has_run: bool,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {

@@ -25,55 +25,55 @@ use crate::{
         run_error::RunError,
         state::{
             active_run::{BodyEnd, Holding},
-            shared::{CountedRun, Shared},
+            shared::{CountedRun, FenceState},
         },
     },
     run::{ending::Driven, started::Started},
     work::{
-        job_spec::{Caller, Prepared},
+        job_spec::{Caller, JobSpec},
         prune, start,
     },
 };
 
 /// Checks a job's settings.
 pub(crate) fn check<J: FencedJob>(
-    shared: &Shared,
+    shared: &FenceState,
     job: &J,
     lease: &J::Lease,
     caller: Caller,
-) -> Result<Prepared, Error> {
+) -> Result<JobSpec, Error> {
     let (name, path) = (lease.lease_name()?, job.name());
     shared.seen.check_type::<J::Lease>(&name)?;
     let settings = Settings::new(job.options(), lease, shared.default_ttl)
         .map_err(|error| error.of_lease(&name))?;
-    Prepared::of_parts(shared, name, settings, path, job.work(), caller)
+    JobSpec::of_parts(shared, name, settings, path, job.work(), caller)
 }
 
 /// The outer error is a panic of the job's body, which has been logged.
 pub(crate) async fn run<J: FencedJob>(
-    shared: Arc<Shared>,
+    shared: Arc<FenceState>,
     job: J,
     (caller, reporting): (Caller, Reporting),
     acquired: Option<oneshot::Sender<(LeaseName, FenceToken)>>,
 ) -> Judged<J::Output, J::Error> {
     let _counted = CountedRun::new(shared.clone());
     let lease = job.lease();
-    let prepared = match check(&shared, &job, &lease, caller) {
-        Ok(prepared) => prepared.reported(reporting),
+    let spec = match check(&shared, &job, &lease, caller) {
+        Ok(spec) => spec.reported(reporting),
         Err(error) => {
             shared.telemetry.start_failed(&job.work().job_name(job.name()));
             return Ok(Err(RunError::Fence(error)));
         }
     };
-    shared.telemetry.register(&prepared.policy.job);
-    let acquire = start::acquire(&shared, &prepared).instrument(shared.telemetry.fence_span());
+    shared.telemetry.register(&spec.policy.job);
+    let acquire = start::acquire(&shared, &spec).instrument(shared.telemetry.fence_span());
     let holding = match acquire.await {
         Ok(holding) => holding,
         Err(error) => {
             if error.is_done() {
-                completion::prune_records(&shared, &prepared, false).await;
+                completion::prune_records(&shared, &spec, false).await;
             } else if matches!(&error, RunError::Fence(it) if it.kind() != ErrorKind::Cancelled) {
-                shared.telemetry.start_failed(&prepared.policy.job);
+                shared.telemetry.start_failed(&spec.policy.job);
             }
             return Ok(Err(error.of_job()));
         }
@@ -81,17 +81,17 @@ pub(crate) async fn run<J: FencedJob>(
     let token = holding.run().id.token;
     if let Some(acquired) = acquired {
         // The caller may have stopped waiting.
-        let _ = acquired.send((prepared.name.clone(), token));
+        let _ = acquired.send((spec.name.clone(), token));
     }
     let ended = execute(&shared, job, lease, holding).await;
-    completion::prune_records(&shared, &prepared, true).await;
+    completion::prune_records(&shared, &spec, true).await;
     ended
 }
 
 /// Runs a job whose lease is acquired. The lease is released when this ends, even if a transaction
 /// is still ending in the background.
 pub(crate) async fn execute<J: FencedJob>(
-    shared: &Arc<Shared>,
+    shared: &Arc<FenceState>,
     job: J,
     lease: J::Lease,
     mut holding: Holding,
@@ -145,7 +145,7 @@ pub(crate) async fn execute<J: FencedJob>(
 /// Polls the job until it ends, its lease is lost, or a shutdown's grace period is over. It drops
 /// the job's future before it returns, because only then may the lease be released.
 async fn drive<J: FencedJob>(
-    shared: &Shared,
+    shared: &FenceState,
     ctx: &FenceCtx<J::Db, J::Lease>,
     job: J,
 ) -> Driven<J::Output, J::Error> {

@@ -42,7 +42,7 @@ use crate::{
     lease::{
         acquire::batch::BatchResponse,
         run_error::NotStarted,
-        state::{active_run::Holding, shared::Shared},
+        state::{active_run::Holding, shared::FenceState},
     },
     work::{plan::amend::Amendment, prune, sql::finished::Stored},
 };
@@ -78,7 +78,7 @@ pub(super) enum Response<'a> {
 }
 
 pub(super) struct EventLoop<'a> {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<FenceState>,
     pub(super) core: Core,
     pub(super) clock: Clock,
     pub(super) catalog: Catalog<'a>,

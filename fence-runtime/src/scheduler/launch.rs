@@ -21,7 +21,7 @@ use crate::{
         },
     },
     work::{
-        job_spec::Prepared,
+        job_spec::JobSpec,
         plan::on_track::OnTrack,
         run_work::RunWork,
         start::{self, acquire_batch},
@@ -237,7 +237,7 @@ async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ra
 }
 
 impl Ran {
-    pub(super) fn new(key: Key, job: &Prepared, run: &Run, has_succeeded: bool) -> Self {
+    pub(super) fn new(key: Key, job: &JobSpec, run: &Run, has_succeeded: bool) -> Self {
         let attempt = RunWork::of(&run.id).attempt.as_ref();
         let is_single_unit = !matches!(&key, Key::Job(id) if id.has_schedule_row());
         // Otherwise `run_due` would never end for a job that takes longer than its period.

@@ -11,7 +11,7 @@ use super::{
     launch::Ran,
     planning::Candidate,
 };
-use crate::{lease::state::active_run::Run, run::lingering, work::job_spec::Prepared};
+use crate::{lease::state::active_run::Run, run::lingering, work::job_spec::JobSpec};
 
 /// How many runs can continue without a slot. Each may hold a socket, so further ones keep theirs.
 pub(super) const MOST_WITHOUT_SLOT: usize = 64;
@@ -26,7 +26,7 @@ pub(super) struct LingeringRuns {
 pub(super) struct Watcher {
     permits: Arc<Semaphore>,
     key: Key,
-    job: Prepared,
+    job: JobSpec,
     run: Arc<Run>,
 }
 

@@ -30,7 +30,7 @@ use crate::{
     db::Backend,
     fence::Fence,
     job::FencedJob,
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
 };
 
 mod catalog;
@@ -83,7 +83,7 @@ pub struct Scheduler<'a, DB: Backend> {
 
 /// The jobs and options of a scheduler.
 struct Setup<'a> {
-    shared: Arc<Shared>,
+    shared: Arc<FenceState>,
     sources: Vec<Source<'a>>,
     /// The indexes of the sources that have a continuous job.
     continuous: Vec<usize>,

@@ -15,9 +15,9 @@ use super::{
 use crate::{
     base::error::Error,
     db::Dialect,
-    lease::state::shared::{Shared, is_contention, is_lost_response},
+    lease::state::shared::{FenceState, is_contention, is_lost_response},
     work::{
-        job_spec::{Prepared, Scheduling},
+        job_spec::{JobSpec, Scheduling},
         plan::{
             Plan, Step,
             amend::Amendment,
@@ -35,7 +35,7 @@ type Decision = (Snapshot, Plan);
 /// The job that was made for one plan of a key, and for the run that may follow.
 pub(super) struct Candidate<'a> {
     pub(super) key: Key,
-    pub(super) job: Prepared,
+    pub(super) job: JobSpec,
     pub(super) body: Body<'a>,
     is_new: bool,
     /// What its plan was made from, if nothing was read.
@@ -184,7 +184,7 @@ impl<'a> EventLoop<'a> {
     /// See [`Planned::batched`].
     pub(super) fn for_batch(
         &self,
-        job: &Prepared,
+        job: &JobSpec,
         (snapshot, plan): Decision,
     ) -> Option<(Arc<Attempt>, LeaseState)> {
         let Step::Start(start) = plan.step else { return None };
@@ -270,7 +270,7 @@ pub(super) fn is_rejection(dialect: Dialect, error: &Error) -> bool {
 }
 
 /// If the server rejects a batch, plans its jobs one by one: the cause may be one job's name.
-async fn decide_apart(shared: &Shared, jobs: &[&Prepared]) -> Result<Vec<Decision>, Error> {
+async fn decide_apart(shared: &FenceState, jobs: &[&JobSpec]) -> Result<Vec<Decision>, Error> {
     let dialect = shared.dialect();
     if jobs.is_empty() {
         return Ok(Vec::new());

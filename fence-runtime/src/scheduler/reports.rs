@@ -20,7 +20,7 @@ use crate::{
         error::Error, limits::LONGEST_NOTE, model::micros::micros, order::Order,
         telemetry::reporting::Reporting, text::excerpt,
     },
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
     run::log::EARLIER_HOLDER,
     work::{
         plan::{
@@ -242,7 +242,7 @@ impl EventLoop<'_> {
 /// If the server rejects a batch, stores its amendments one by one and in ASCII: the database's
 /// encoding may lack a character of an error or a name.
 async fn amend_apart(
-    shared: &Shared,
+    shared: &FenceState,
     amendments: &[(JobId, Amendment)],
 ) -> Result<Vec<bool>, Error> {
     let dialect = shared.dialect();
@@ -266,7 +266,7 @@ async fn amend_apart(
 }
 
 /// Returns for each amendment whether it is stored. The others must be retried.
-async fn store(shared: &Shared, all: &[(JobId, Amendment)]) -> Result<Vec<bool>, Error> {
+async fn store(shared: &FenceState, all: &[(JobId, Amendment)]) -> Result<Vec<bool>, Error> {
     let targets = all.iter().map(|(id, _)| Target::new(&id.lease, &id.name, None)).collect();
     let planned = plan_and_save(
         shared,

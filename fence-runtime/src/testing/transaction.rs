@@ -14,7 +14,7 @@ use crate::{
     job::context::FenceCtx,
     lease::{run_error::RunError, tx::fenced::FencedTx},
     work::{
-        job_spec::{Caller, Prepared},
+        job_spec::{Caller, JobSpec},
         start,
     },
 };
@@ -35,7 +35,7 @@ pub async fn transaction<DB: Backend, L: Lease, T, E: FromFenceError>(
     let (shared, name) = (&fence.shared, lease.lease_name()?);
     let _pinned = shared.seen.pin(&name);
     let settings = Settings::new(LeaseOptions::new().ttl(TEST_TTL), &lease, TEST_TTL)?;
-    let job = Prepared::of_parts(
+    let job = JobSpec::of_parts(
         shared,
         name,
         settings,

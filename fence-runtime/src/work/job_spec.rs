@@ -17,11 +17,11 @@ use crate::{
     },
     lease::{
         fenced_pool,
-        state::{name_cache::Pinned, shared::Shared},
+        state::{name_cache::Pinned, shared::FenceState},
     },
     work::plan::{
         DueWork, Plan, Start, Step,
-        attempt::{Attempt, Basis},
+        attempt::{Attempt, RowState},
         changes::Changes,
         continuous::plan_continuous,
         on_track::OnTrack,
@@ -34,8 +34,9 @@ use crate::{
     },
 };
 
+/// A job's validated declaration: all that is needed to plan and start it, without its type.
 #[derive(Clone)]
-pub(crate) struct Prepared {
+pub(crate) struct JobSpec {
     pub(crate) name: LeaseName,
     pub(crate) settings: Settings,
     pub(crate) path: &'static str,
@@ -68,9 +69,9 @@ pub(crate) struct Scheduling {
     pub(crate) is_registered: bool,
 }
 
-impl Prepared {
+impl JobSpec {
     pub(crate) fn of_parts(
-        shared: &Shared,
+        shared: &FenceState,
         name: LeaseName,
         settings: Settings,
         path: &'static str,
@@ -192,16 +193,17 @@ impl Prepared {
     }
 
     /// An attempt that no plan has made.
-    pub(super) fn unplanned_attempt(&self, basis: Basis) -> Arc<Attempt> {
-        Attempt::unplanned(basis, self.unscheduled_row(0), self.history).into()
+    pub(super) fn unplanned_attempt(&self, row_state: RowState) -> Arc<Attempt> {
+        Attempt::unplanned(row_state, self.unscheduled_row(0), self.history).into()
     }
 
     /// The completion record that an acquire checks and a success writes.
     pub(super) fn query(&self, attempt: Option<&Attempt>) -> Option<WorkQuery> {
-        match attempt.filter(|_| self.policy.schedule.is_some()).map(|it| (it.basis, it.row())) {
-            None | Some((Basis::Unplanned | Basis::Late, _)) => self.work.clone(),
-            Some((Basis::Void, _)) => None,
-            Some((Basis::New | Basis::Stored, row)) => Some(WorkQuery {
+        match attempt.filter(|_| self.policy.schedule.is_some()).map(|it| (it.row_state, it.row()))
+        {
+            None | Some((RowState::Unplanned | RowState::AlreadyRunning, _)) => self.work.clone(),
+            Some((RowState::Void, _)) => None,
+            Some((RowState::New | RowState::Stored, row)) => Some(WorkQuery {
                 key: row.completion_key.as_str().into(),
                 kept: row.retention.map(|micros| Duration::from_micros(micros.unsigned_abs())),
             }),

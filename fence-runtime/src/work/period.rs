@@ -5,10 +5,10 @@ use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 use futures_util::FutureExt;
 use tracing::warn;
 
-use super::{job_spec::Prepared, tracking::TARGET};
+use super::{job_spec::JobSpec, tracking::TARGET};
 use crate::{
     base::model::{micros::micros, run_info::RunInfo},
-    lease::state::{active_run::Run, shared::Shared},
+    lease::state::{active_run::Run, shared::FenceState},
     work::{run_work::RunWork, sql::period_readers},
 };
 
@@ -19,7 +19,7 @@ const COMMIT_WAIT_DIVISOR: u32 = 10;
 
 /// How long the job's body must wait, so that the transactions that were open at the end of its
 /// period can commit. The database's clock is at least `now`.
-pub(super) fn wait_for_commits(job: &Prepared, info: &RunInfo, now: i64) -> Option<Duration> {
+pub(super) fn wait_for_commits(job: &JobSpec, info: &RunInfo, now: i64) -> Option<Duration> {
     if !info.reads_period || job.policy.has_delay_option {
         return None;
     }
@@ -35,7 +35,7 @@ pub(super) fn wait_for_commits(job: &Prepared, info: &RunInfo, now: i64) -> Opti
 ///
 /// It follows the job's body. Above READ COMMITTED, a write during the body would make the job's
 /// own completion fail.
-pub(crate) async fn note_reader(shared: &Shared, run: &Run) {
+pub(crate) async fn note_reader(shared: &FenceState, run: &Run) {
     if run.info.reads_period || !run.has_read_period.load(SeqCst) {
         return;
     }

@@ -20,7 +20,7 @@ use crate::{
         values,
     },
     work::plan::{
-        attempt::{Attempt, Basis},
+        attempt::{Attempt, RowState},
         rows::{WorkKind, WorkRow},
     },
 };
@@ -60,7 +60,7 @@ impl RunWork {
             attempts: 1,
             ..WorkRow::new(id.name.as_str(), &info.job, WorkKind::Once, key, 0)
         };
-        Some(Attempt::unplanned(Basis::Late, row, None).into())
+        Some(Attempt::unplanned(RowState::AlreadyRunning, row, None).into())
     }
 
     /// Whether the work is known to have used steps, in this run or an earlier one.

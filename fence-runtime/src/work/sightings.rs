@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::tracking::TARGET;
 use crate::{
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
     work::{
         plan::conflict::Sighting,
         sql::live_names::{self, Reporter},
@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A report that cannot be stored stops no job, so this only logs errors.
-pub(crate) async fn report(shared: &Shared, reporter: Reporter, sightings: Arc<[Sighting]>) {
+pub(crate) async fn report(shared: &FenceState, reporter: Reporter, sightings: Arc<[Sighting]>) {
     if sightings.is_empty() {
         return;
     }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::{
-    job_spec::Prepared,
+    job_spec::JobSpec,
     period,
     tracking::{decide, log_changes},
 };
@@ -26,13 +26,13 @@ use crate::{
         run_error::{NotDue, NotStarted, RunError},
         state::{
             active_run::{Holding, Run},
-            shared::Shared,
+            shared::FenceState,
         },
     },
     work::{
         plan::{
             Idle, Plan, Step,
-            attempt::{Attempt, Basis},
+            attempt::{Attempt, RowState},
             snapshot::{LeaseState, Snapshot, Target},
         },
         run_work::RunWork,
@@ -45,8 +45,8 @@ const MOST_PLANS: usize = 200;
 
 /// Tries until the job has its lease, is refused, or its `wait` is over.
 pub(crate) fn acquire<'a>(
-    shared: &'a Shared,
-    job: &'a Prepared,
+    shared: &'a FenceState,
+    job: &'a JobSpec,
 ) -> BoxFuture<'a, Result<Holding, NotStarted>> {
     let start = Start {
         shared,
@@ -61,8 +61,8 @@ pub(crate) fn acquire<'a>(
 
 /// What a run remembers from one plan to the next.
 struct Start<'a> {
-    shared: &'a Shared,
-    job: &'a Prepared,
+    shared: &'a FenceState,
+    job: &'a JobSpec,
     acquisition: Acquisition<'a>,
     /// The request of the latest try with the acquisition's owner token.
     latest: Option<Request>,
@@ -129,7 +129,7 @@ impl Start<'_> {
     async fn plan(&self) -> Result<Result<Request, Refusal>, Error> {
         let Self { shared, job, .. } = *self;
         if shared.pool.is_closed() || !(job.policy.is_planned || self.outdated_plans > 0) {
-            let attempt = shared.history.map(|_| job.unplanned_attempt(Basis::Unplanned));
+            let attempt = shared.history.map(|_| job.unplanned_attempt(RowState::Unplanned));
             let work = RunWork { attempt, checks_row: job.once().is_some(), ..RunWork::default() };
             return Ok(Ok(request(job.clone(), work)));
         }
@@ -163,12 +163,12 @@ impl Start<'_> {
 }
 
 fn follow(
-    job: &Prepared,
+    job: &JobSpec,
     plan: Plan,
     snapshot: &Snapshot,
 ) -> Result<Result<Request, Refusal>, Error> {
     // The acquire then reports the holder, or the reason for the pause.
-    let without_work = || planned_request(job.clone(), job.unplanned_attempt(Basis::Void));
+    let without_work = || planned_request(job.clone(), job.unplanned_attempt(RowState::Void));
     Ok(match plan.step {
         Step::Start(start) => {
             Ok(planned_request(job.clone(), job.attempt(*start, plan.changes, snapshot)))
@@ -190,11 +190,11 @@ fn follow(
     })
 }
 
-fn planned_request(job: Prepared, attempt: Arc<Attempt>) -> Request {
+fn planned_request(job: JobSpec, attempt: Arc<Attempt>) -> Request {
     request(job, RunWork { attempt: Some(attempt), ..RunWork::default() })
 }
 
-fn request(job: Prepared, work: RunWork) -> Request {
+fn request(job: JobSpec, work: RunWork) -> Request {
     let work = Arc::new(work);
     let attempt = work.attempt.as_deref();
     let has_schedule = attempt.is_some_and(|it| it.row().schedule_id.is_some());
@@ -208,7 +208,7 @@ fn request(job: Prepared, work: RunWork) -> Request {
     }
 }
 
-fn new_run(job: &Prepared, work: &RunWork, grant: Grant, won: &Won) -> Run {
+fn new_run(job: &JobSpec, work: &RunWork, grant: Grant, won: &Won) -> Run {
     let done_key = grant.id.work.as_ref().map(|it| it.key.clone());
     let info = job.info(work.attempt.as_deref(), won.start.attempt, done_key);
     let wait = period::wait_for_commits(job, &info, won.acquired_at);
@@ -230,14 +230,14 @@ async fn confirm(acquired: Acquired) -> Option<Holding> {
 }
 
 /// Whether [`acquire_batch`] can take the job's lease.
-pub(crate) fn can_batch(shared: &Shared, job: &Prepared, lease: &LeaseState) -> bool {
+pub(crate) fn can_batch(shared: &FenceState, job: &JobSpec, lease: &LeaseState) -> bool {
     lease.is_released() && batch::can_batch(shared, &job.name, &job.settings, lease.token)
 }
 
 /// A job whose lease had this state when `attempt` was planned. The database's clock has reached
 /// `now`.
 pub(crate) fn startable(
-    job: Prepared,
+    job: JobSpec,
     attempt: Arc<Attempt>,
     lease: LeaseState,
     now: i64,
@@ -256,7 +256,7 @@ pub(crate) fn startable(
 
 /// See [`batch::acquire_batch`].
 pub(crate) async fn acquire_batch(
-    shared: &Arc<Shared>,
+    shared: &Arc<FenceState>,
     jobs: Vec<Startable>,
 ) -> Result<BatchResponse<Holding>, Error> {
     Ok(match batch::acquire_batch(shared, jobs, &[START, START_NEW]).await? {

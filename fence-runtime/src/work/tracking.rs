@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use tracing::warn;
 
 use super::{
-    job_spec::{Caller, Prepared},
+    job_spec::{Caller, JobSpec},
     sightings,
 };
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
         order::Order,
         telemetry::{Telemetry, given_up::GivenUp, reporting::Reporting},
     },
-    lease::state::shared::{Advice, Shared},
+    lease::state::shared::{Advice, FenceState},
     work::{
         plan::{
             Plan, Step,
@@ -39,8 +39,8 @@ const NOT_READ: &str = "the job's state could not be read";
 /// Plans jobs with one query, or up to three after an edit or a skip. `known` has the completion
 /// records that an acquire has reported.
 pub(crate) async fn decide(
-    shared: &Shared,
-    jobs: &[&Prepared],
+    shared: &FenceState,
+    jobs: &[&JobSpec],
     known: &[Completion],
 ) -> Result<Vec<(Snapshot, Plan)>, Error> {
     let plan = |at: usize, snapshot: &mut Snapshot| {
@@ -63,7 +63,7 @@ pub(crate) async fn decide(
     Ok(planned)
 }
 
-fn warn_of_late_rename(shared: &Shared, job: &Prepared, changes: &Changes) {
+fn warn_of_late_rename(shared: &FenceState, job: &JobSpec, changes: &Changes) {
     if let Some(other) = &changes.late_former_name
         && shared.warns_of(Advice::LateRename, &job.policy.job)
     {
@@ -79,7 +79,7 @@ fn warn_of_late_rename(shared: &Shared, job: &Prepared, changes: &Changes) {
 /// Stores the changes of each plan that starts nothing. If its rows have changed meanwhile, its
 /// step becomes [`Step::Again`]. `plan` gets the index of the target.
 pub(crate) async fn plan_and_save(
-    shared: &Shared,
+    shared: &FenceState,
     targets: Arc<[Target]>,
     plan: &(dyn Fn(usize, &mut Snapshot) -> Plan + Sync),
     reporting: &Reporting,
@@ -136,7 +136,10 @@ pub(crate) async fn plan_and_save(
     Ok(planned)
 }
 
-async fn read_snapshots(shared: &Shared, targets: &Arc<[Target]>) -> Result<Vec<Snapshot>, Error> {
+async fn read_snapshots(
+    shared: &FenceState,
+    targets: &Arc<[Target]>,
+) -> Result<Vec<Snapshot>, Error> {
     // The combined statement is not tested on Citus.
     let args = (targets.clone(), shared.workers.is_none());
     shared.run_query(NOT_READ, args, |link, it| Box::pin(snapshots::read(link, &it.0, it.1))).await

@@ -23,7 +23,7 @@ use crate::{
         },
     },
     db::{AcquireResponse, Claim, LeaseRow, Link, Statement, Wanted, WorkStart, leases::take_all},
-    lease::state::shared::{CountedRun, Shared},
+    lease::state::shared::{CountedRun, FenceState},
 };
 
 /// A lease that was released with `token` when it was last read.
@@ -46,7 +46,7 @@ pub(crate) struct Startable {
 /// It knows no takeovers, generations or floors, and
 /// does not wait for the workers of Citus.
 pub(crate) fn can_batch(
-    shared: &Shared,
+    shared: &FenceState,
     lease: &LeaseName,
     settings: &Settings,
     token: i64,
@@ -66,7 +66,7 @@ pub(crate) enum BatchResponse<T> {
 /// The jobs must have different leases. If dropped, it continues in the background and releases
 /// what it acquires. See [`take_all`] for `starts`.
 pub(crate) async fn acquire_batch(
-    shared: &Arc<Shared>,
+    shared: &Arc<FenceState>,
     jobs: Vec<Startable>,
     starts: &'static [Statement],
 ) -> Result<BatchResponse<Acquired>, Error> {
@@ -89,7 +89,7 @@ pub(crate) async fn acquire_batch(
 
 /// The caller and the query share it, so it is dropped when both have ended.
 struct Batch {
-    shared: Arc<Shared>,
+    shared: Arc<FenceState>,
     jobs: Vec<Startable>,
     wanted: Vec<Wanted>,
     starts: &'static [Statement],

@@ -17,7 +17,7 @@ use crate::{
         keeper::held_lease::HeldLease,
         run_error::{Contended, Superseded},
         run_state::loss::Loss,
-        state::shared::{Shared, is_contention},
+        state::shared::{FenceState, is_contention},
     },
 };
 
@@ -39,7 +39,7 @@ pub(crate) enum Generation {
 
 /// A run with a generation, until it has the lease.
 pub(super) struct Takeover<'a> {
-    shared: &'a Shared,
+    shared: &'a FenceState,
     lease: &'a LeaseName,
     generation: i64,
     /// As last read from the database, so that a retry or another process continues the takeover.
@@ -50,7 +50,7 @@ pub(super) struct Takeover<'a> {
 
 impl<'a> Takeover<'a> {
     pub(super) fn new(
-        shared: &'a Shared,
+        shared: &'a FenceState,
         lease: &'a LeaseName,
         settings: &Settings,
     ) -> Option<Self> {
@@ -128,7 +128,7 @@ impl<'a> Takeover<'a> {
 
 /// Calls [`generations::record`], and cancels a superseded holder in this process.
 pub(crate) async fn record(
-    shared: &Shared,
+    shared: &FenceState,
     lease: &LeaseName,
     generation: i64,
     replaces: Option<i64>,
@@ -152,7 +152,7 @@ pub(crate) async fn record(
     Ok(recorded)
 }
 
-async fn cancel(shared: &Shared, lease: &LeaseName, is_outdated: impl Fn(&HeldLease) -> bool) {
+async fn cancel(shared: &FenceState, lease: &LeaseName, is_outdated: impl Fn(&HeldLease) -> bool) {
     for held in shared.keeper.held().await {
         if held.id.name == *lease && is_outdated(&held) && !held.is_releasing() {
             held.lose(Loss::Outdated);

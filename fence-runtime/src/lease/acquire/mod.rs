@@ -47,7 +47,7 @@ use crate::{
         run_state::loss::Loss,
         state::{
             active_run::{Holding, Run},
-            shared::{Shared, is_contention, is_lost_response},
+            shared::{FenceState, is_contention, is_lost_response},
             workers::WorkersBehind,
         },
     },
@@ -74,7 +74,7 @@ pub(crate) type Retry = Result<Duration, NotStarted>;
 
 /// What a run remembers from one try to the next.
 pub(crate) struct Acquisition<'a> {
-    shared: &'a Shared,
+    shared: &'a FenceState,
     lease: &'a LeaseName,
     /// The job's name in metrics.
     job: &'a Arc<str>,
@@ -86,7 +86,7 @@ pub(crate) struct Acquisition<'a> {
 
 impl<'a> Acquisition<'a> {
     pub(crate) fn new(
-        shared: &'a Shared,
+        shared: &'a FenceState,
         lease: &'a LeaseName,
         job: &'a Arc<str>,
         settings: Settings,

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     base::{error::Error, limits::LONGEST_NOTE, model::lease::Settings, text::excerpt},
     db::{Claim, Link, blockers, generations, leases},
-    lease::{keeper::Keeper, run_error::Contended, state::shared::Shared},
+    lease::{keeper::Keeper, run_error::Contended, state::shared::FenceState},
 };
 
 const FAILED: &str = "the lease could not be acquired";
@@ -31,7 +31,7 @@ struct Query {
 }
 
 pub(super) async fn send(
-    shared: &Shared,
+    shared: &FenceState,
     owner: &PendingOwner<'_>,
     request: Request,
     floor: i64,

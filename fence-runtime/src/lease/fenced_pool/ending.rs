@@ -34,7 +34,7 @@ use crate::{
         run_state::{JobEnd, Report, Verdict, loss::Loss},
         state::{
             active_run::Run,
-            shared::{Advice, Shared},
+            shared::{Advice, FenceState},
         },
     },
 };
@@ -130,7 +130,7 @@ pub(crate) fn close(slot: &PoolSlot, end: JobEnd) -> BoxFuture<'_, ()> {
 ///
 /// A revocation ends the pool's sessions before a renewal notices it, and an expiry rejects new
 /// ones. A helper may have ignored those errors.
-pub(crate) async fn confirm_lease(shared: &Shared, run: &Run) {
+pub(crate) async fn confirm_lease(shared: &FenceState, run: &Run) {
     if !run.lease.settings.fenced_pool || run.lease.is_released() {
         return;
     }
@@ -158,7 +158,7 @@ pub(crate) async fn confirm_lease(shared: &Shared, run: &Run) {
 /// A server continues a statement after its client has gone, and the next run may be hours away.
 /// No retry follows a completion, so the statements of such a run are left to finish.
 pub(crate) fn drain_own<'a>(
-    shared: &'a Shared,
+    shared: &'a FenceState,
     run: &'a Run,
     slot: &'a PoolSlot,
     verdict: &'a Verdict,
@@ -174,7 +174,7 @@ pub(crate) fn drain_own<'a>(
     })
 }
 
-async fn end_sessions(shared: &Shared, run: &Run, timeout: Duration) {
+async fn end_sessions(shared: &FenceState, run: &Run, timeout: Duration) {
     let drain = Drain {
         connections: &shared.connections,
         tables: &shared.tables,

@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::{
     base::error::{Error, ErrorKind},
     db::{Pooler, distribution::Topology, markers::MarkerSql},
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
 };
 
 const TARGET: &str = "fence_runtime::fenced_pool";
@@ -27,7 +27,7 @@ const TARGET: &str = "fence_runtime::fenced_pool";
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The database's SQL for markers, or why this fence cannot have a fenced pool.
-pub(crate) fn supported(shared: &Shared) -> Result<MarkerSql, Error> {
+pub(crate) fn supported(shared: &FenceState) -> Result<MarkerSql, Error> {
     let dialect = shared.dialect();
     let refuse = |why: &str| {
         Err(Error::new(ErrorKind::Config, format!("`fenced_pool = true` does not work {why}")))

@@ -16,7 +16,7 @@ use crate::{
     },
     lease::{
         sealed::Fenced,
-        state::{active_run::Run, shared::Shared},
+        state::{active_run::Run, shared::FenceState},
     },
 };
 
@@ -44,7 +44,7 @@ pub trait Sqlx08Pool<DB: Backend>: Sized {
 
 /// The parts of a job's context that its pools need.
 pub struct RunParts<'a> {
-    pub(crate) shared: &'a Arc<Shared>,
+    pub(crate) shared: &'a Arc<FenceState>,
     pub(crate) run: &'a Arc<Run>,
     pub(crate) slot: &'a PoolSlot,
 }

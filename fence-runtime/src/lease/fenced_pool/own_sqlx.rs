@@ -10,7 +10,7 @@ use super::slot::{PoolSlot, SourceId, get_or_open};
 use crate::{
     base::error::Error,
     db::{Backend, Client, Connecting, Driver, Options, Purpose, hidden_sqlx},
-    lease::state::{active_run::Run, shared::Shared},
+    lease::state::{active_run::Run, shared::FenceState},
 };
 
 #[path = "login.rs"]
@@ -20,7 +20,7 @@ mod pool;
 
 /// See [`FenceCtx::fenced_pool`](crate::FenceCtx::fenced_pool).
 pub(crate) async fn get<DB: Backend>(
-    shared: &Arc<Shared>,
+    shared: &Arc<FenceState>,
     run: &Arc<Run>,
     slot: &PoolSlot,
 ) -> Result<Pool<DB>, Error> {
@@ -30,7 +30,7 @@ pub(crate) async fn get<DB: Backend>(
 }
 
 /// The pool from which the fence was built.
-struct FencesPool<DB>(Arc<Shared>, PhantomData<fn() -> DB>);
+struct FencesPool<DB>(Arc<FenceState>, PhantomData<fn() -> DB>);
 
 impl<DB> Clone for FencesPool<DB> {
     fn clone(&self) -> Self {

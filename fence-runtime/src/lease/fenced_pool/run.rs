@@ -14,7 +14,7 @@ use crate::{
     db::leases,
     lease::{
         run_state::{Event, loss::Loss},
-        state::{active_run::Run, shared::Shared},
+        state::{active_run::Run, shared::FenceState},
     },
 };
 
@@ -37,12 +37,15 @@ pub(crate) enum NotDrained {
 
 /// A job without a pool can share its lease with one that has a pool, or have had one before a
 /// deploy.
-pub(crate) fn needs_drain(shared: &Shared, run: &Run) -> bool {
+pub(crate) fn needs_drain(shared: &FenceState, run: &Run) -> bool {
     run.lease.settings.fenced_pool || run.may_follow_sessions && supported(shared).is_ok()
 }
 
 /// Ends the sessions of earlier runs.
-pub(crate) fn drain<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture<'a, Result<(), NotDrained>> {
+pub(crate) fn drain<'a>(
+    shared: &'a FenceState,
+    run: &'a Run,
+) -> BoxFuture<'a, Result<(), NotDrained>> {
     Box::pin(async move {
         let has_pool = run.lease.settings.fenced_pool;
         if has_pool {
@@ -84,7 +87,7 @@ pub(crate) fn drain<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture<'a, Resul
     })
 }
 
-async fn interruption(shared: &Shared, run: &Run) -> NotDrained {
+async fn interruption(shared: &FenceState, run: &Run) -> NotDrained {
     let shutdown = async {
         shared.stopping.begun().await;
         let _ = timeout(SHUTDOWN_TIMEOUT, shared.stopping.over()).await;
@@ -97,7 +100,7 @@ async fn interruption(shared: &Shared, run: &Run) -> NotDrained {
 }
 
 /// Reads the lease's row. `None`: the run still holds the lease.
-pub(super) async fn read_loss(shared: &Shared, run: &Run) -> Option<Loss> {
+pub(super) async fn read_loss(shared: &FenceState, run: &Run) -> Option<Loss> {
     let failed = "the lease row could not be read";
     let name = run.id.name.clone();
     match shared

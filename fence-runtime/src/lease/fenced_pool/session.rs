@@ -12,11 +12,11 @@ use crate::{
         Client,
         markers::{self, MarkerSql},
     },
-    lease::state::{active_run::Run, shared::Shared},
+    lease::state::{active_run::Run, shared::FenceState},
 };
 
 pub(super) struct Sessions {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<FenceState>,
     pub(super) run: Arc<Run>,
     pub(super) sql: MarkerSql,
     /// The pool is closed, so a rejected session no longer means that the lease was lost.
@@ -24,7 +24,7 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    pub(super) fn new(shared: &Arc<Shared>, run: &Arc<Run>, sql: MarkerSql) -> Self {
+    pub(super) fn new(shared: &Arc<FenceState>, run: &Arc<Run>, sql: MarkerSql) -> Self {
         Self { shared: shared.clone(), run: run.clone(), sql, is_closed: false.into() }
     }
 

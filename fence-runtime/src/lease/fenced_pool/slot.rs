@@ -16,7 +16,7 @@ use super::{ending::close_at_lease_end, session::Sessions, supported};
 use crate::{
     base::error::{Error, ErrorKind},
     db::markers::{self, MarkerSql},
-    lease::state::{active_run::Run, shared::Shared},
+    lease::state::{active_run::Run, shared::FenceState},
 };
 
 /// Each pool keeps a session until its run ends, and MySQL has 32 markers for a lease. The limit
@@ -69,7 +69,7 @@ pub(crate) struct PoolSlot {
 }
 
 pub(crate) struct RunPools {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<FenceState>,
     pub(super) run: Arc<Run>,
     entries: Mutex<HashMap<SourceId, Entry>>,
 }
@@ -98,7 +98,7 @@ impl PoolSlot {
 
 /// Returns the run's pool for this source. The first call gets it from `open`.
 pub(super) async fn get_or_open<Pool: 'static>(
-    shared: &Arc<Shared>,
+    shared: &Arc<FenceState>,
     run: &Arc<Run>,
     slot: &PoolSlot,
     source: SourceId,
@@ -219,13 +219,13 @@ async fn until_lost(run: Arc<Run>, opening: Opening) -> Result<Arc<dyn RunPool>,
 }
 
 /// See [`FenceCtx::attach_sql`](crate::FenceCtx::attach_sql).
-pub(crate) fn attach_sql(shared: &Shared, run: &Run, slot: &PoolSlot) -> Result<String, Error> {
+pub(crate) fn attach_sql(shared: &FenceState, run: &Run, slot: &PoolSlot) -> Result<String, Error> {
     let sql = admit(shared, run, slot)?;
     Ok(markers::attach_sql(&sql, &shared.tables, &run.id))
 }
 
 /// A run that has not drained must not attach a session, because nothing would be fenced.
-fn admit(shared: &Shared, run: &Run, slot: &PoolSlot) -> Result<MarkerSql, Error> {
+fn admit(shared: &FenceState, run: &Run, slot: &PoolSlot) -> Result<MarkerSql, Error> {
     if !run.lease.settings.fenced_pool {
         let message = "the job has no fenced pool: give it the option `fenced_pool = true`";
         return Err(run.id.error(ErrorKind::Config, message));

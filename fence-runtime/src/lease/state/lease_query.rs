@@ -38,7 +38,8 @@ type AttemptFuture<'c, T> = BoxFuture<'c, sqlx::Result<T>>;
 /// The result of a query after its retries.
 pub(crate) type QueryFuture<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
-/// Runs a quick query, for a caller that has no `Shared`. An error's message starts with `failed`.
+/// Runs a quick query, for a caller that has no `FenceState`. An error's message starts with
+/// `failed`.
 pub(crate) fn run_query<'a, Args: Send + Sync + 'static, T: Send + 'static>(
     connections: &'a Arc<Connections>,
     tables: &'a Arc<Tables>,

@@ -41,7 +41,8 @@ use crate::{
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::shared";
 
-pub(crate) struct Shared {
+/// The connections, settings and background tasks of one `Fence` and all its clones.
+pub(crate) struct FenceState {
     pub(crate) pool: Arc<dyn ServicePool>,
     pub(crate) connections: Arc<Connections>,
     pub(crate) read_only: OnceLock<Box<dyn ReadOnlyPool>>,
@@ -83,7 +84,7 @@ pub(crate) enum Advice {
     DoneItems { list: usize },
 }
 
-impl Shared {
+impl FenceState {
     pub(crate) fn dialect(&self) -> Dialect {
         self.tables.dialect
     }
@@ -166,10 +167,10 @@ impl Shared {
 
 /// Counts a run until its lease is handed to the keeper for release.
 /// [`Fence::released`](crate::Fence::released) waits for that.
-pub(crate) struct CountedRun(Arc<Shared>);
+pub(crate) struct CountedRun(Arc<FenceState>);
 
 impl CountedRun {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: Arc<FenceState>) -> Self {
         shared.runs.send_modify(|runs| *runs += 1);
         Self(shared)
     }

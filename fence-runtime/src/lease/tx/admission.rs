@@ -8,7 +8,7 @@ use crate::{
     lease::{
         run_state::{AdmissionRequest, CUT_SHORT, Refusal, TxEvent, loss::Loss},
         state::{
-            shared::{Shared, database_error},
+            shared::{FenceState, database_error},
             ticket::Ticket,
         },
     },
@@ -29,7 +29,7 @@ pub(crate) enum NotBegun {
 
 /// Precedes the first try.
 pub(super) async fn admit(
-    shared: &Shared,
+    shared: &FenceState,
     ticket: &mut Ticket,
     opening: &Opening,
 ) -> Result<(), Error> {
@@ -45,7 +45,7 @@ pub(super) async fn admit(
 }
 
 /// Follows a successful try. A promoted replica may show a lease as held that is known to be lost.
-pub(super) fn confirm(shared: &Shared, ticket: &mut Ticket) -> Result<(), Error> {
+pub(super) fn confirm(shared: &FenceState, ticket: &mut Ticket) -> Result<(), Error> {
     if let Some(loss) = shared.seen.earlier_loss(ticket.run()) {
         return Err(rejected(ticket, loss));
     }
@@ -55,7 +55,7 @@ pub(super) fn confirm(shared: &Shared, ticket: &mut Ticket) -> Result<(), Error>
 
 /// Returns the job's error, unless another try should follow this many `tries`.
 pub(super) async fn allow_retry(
-    shared: &Shared,
+    shared: &FenceState,
     ticket: &mut Ticket,
     failure: NotBegun,
     tries: usize,
@@ -118,7 +118,7 @@ pub(crate) fn refused(id: &Identity, refusal: Refusal) -> Error {
 }
 
 /// Reads why the fencing check has failed. `None`: this run still holds the lease.
-pub(crate) async fn why_refused(shared: &Shared, id: &Identity) -> Option<Loss> {
+pub(crate) async fn why_refused(shared: &FenceState, id: &Identity) -> Option<Loss> {
     let row = shared
         .run_query("", id.name.clone(), |link, name| Box::pin(leases::select(link, Some(name))));
     match row.await {

@@ -12,7 +12,7 @@ use crate::{
     },
     db::{Backend, Isolation, LeaseAfter, Opening},
     lease::{
-        state::{shared::Shared, ticket::Ticket},
+        state::{shared::FenceState, ticket::Ticket},
         tx::{
             lifecycle::FencedTransaction,
             returning::{Returning, ReturningQuery},
@@ -107,7 +107,7 @@ pub struct FencedTx<'c, DB: Backend, L = Untyped> {
 
 impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     pub(crate) async fn begin(
-        shared: &Arc<Shared>,
+        shared: &Arc<FenceState>,
         ticket: Ticket,
         lease: &'c L,
         options: TxOptions,

@@ -12,7 +12,7 @@ use super::receipts::until_known;
 use crate::{
     base::limits::RUN_RELEASE_TIMEOUT,
     db::{Dialect, Identity, Isolation, LeaseAfter, List, Opening, Values, done, leases},
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
 };
 
 /// Log filters name this target, so it does not follow the module path.
@@ -30,7 +30,7 @@ pub(super) fn take(
 }
 
 /// Retries through a short outage, so the updates must be safe to repeat.
-pub(super) async fn write(shared: &Shared, id: &Identity, updates: List) {
+pub(super) async fn write(shared: &FenceState, id: &Identity, updates: List) {
     let failed = "the run's status could not be updated";
     let write = || {
         let written =
@@ -51,7 +51,7 @@ pub(super) async fn write(shared: &Shared, id: &Identity, updates: List) {
 /// Follows a completion whose response was lost. If that has committed, this leaves the same rows
 /// as a commit at READ COMMITTED. Otherwise the run's release records the unknown outcome.
 pub(super) async fn write_if_completed(
-    shared: &Shared,
+    shared: &FenceState,
     id: &Identity,
     session: &Values,
     updates: &List,

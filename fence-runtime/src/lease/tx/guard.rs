@@ -25,7 +25,7 @@ use crate::{
     },
     lease::{
         run_state::{AdmissionRequest, Event, Progress, Refusal, TxEnd, TxEvent, loss::Loss},
-        state::{active_run::Run, shared::Shared, ticket::Ticket, workers::Scope},
+        state::{active_run::Run, shared::FenceState, ticket::Ticket, workers::Scope},
         tx::{
             admission::{self, refused, rejected, why_refused},
             fenced::TxOptions,
@@ -82,7 +82,7 @@ pub(crate) struct LentGuard {
 
 /// What the lookup needs.
 struct Pending {
-    shared: Arc<Shared>,
+    shared: Arc<FenceState>,
     ticket: Ticket,
     tx_id: String,
     /// What a commit means for the work.
@@ -92,7 +92,7 @@ struct Pending {
 impl LentGuard {
     /// Fails if this process already knows that the guard would be rejected.
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<FenceState>,
         mut ticket: Ticket,
         options: TxOptions,
         progress: Progress,

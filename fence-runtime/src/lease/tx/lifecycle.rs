@@ -18,7 +18,7 @@ use crate::{
     },
     lease::{
         run_state::{Stage, TxEvent},
-        state::{active_run::Run, shared::Shared, ticket::Ticket, workers::Scope},
+        state::{active_run::Run, shared::FenceState, ticket::Ticket, workers::Scope},
         tx::{
             admission::{self, NotBegun},
             follow_up, outcome, receipts,
@@ -33,7 +33,7 @@ use crate::{
 pub(crate) struct FencedTransaction {
     tx: Transaction,
     ticket: Ticket,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<FenceState>,
     /// How many savepoints are open, one inside the other.
     pub(crate) savepoints: u32,
     /// Why the transaction can only be rolled back.
@@ -45,7 +45,7 @@ pub(crate) struct FencedTransaction {
 
 impl FencedTransaction {
     pub(crate) fn begin(
-        shared: &Arc<Shared>,
+        shared: &Arc<FenceState>,
         mut ticket: Ticket,
         opening: Opening,
     ) -> BoxFuture<'_, Result<Self, Error>> {
@@ -207,13 +207,13 @@ impl FencedTransaction {
     }
 }
 
-async fn roll_back(tx: Transaction, shared: &Shared, run: &Run) -> End {
+async fn roll_back(tx: Transaction, shared: &FenceState, run: &Run) -> End {
     let tx_id = tx.tx_id.clone();
     check_early_end(tx.roll_back().await, shared, run, &tx_id).await
 }
 
 /// If the transaction had already ended, its receipt shows whether the job has committed it.
-async fn check_early_end(end: End, shared: &Shared, run: &Run, tx_id: &str) -> End {
+async fn check_early_end(end: End, shared: &FenceState, run: &Run, tx_id: &str) -> End {
     if shared.dialect().detects_early_commits()
         || !shared.receipts
         || end.outcome != Outcome::Unknown
@@ -253,7 +253,7 @@ pub(crate) fn disconnect_hint(
 /// Returns `None` if the fencing check has failed. Must not be dropped half-way.
 async fn begin_on(
     mut conn: Connection,
-    shared: Arc<Shared>,
+    shared: Arc<FenceState>,
     beginning: Ticket,
     opening: Opening,
 ) -> Result<Option<Begun>, sqlx::Error> {

@@ -22,7 +22,7 @@ use crate::{
         run_state::{Stage, TxEnd, TxEvent},
         state::{
             active_run::Run,
-            shared::{Shared, database_error},
+            shared::{FenceState, database_error},
             ticket::Ticket,
         },
         tx::{
@@ -47,7 +47,7 @@ pub struct ReadTx<'c, DB: Backend> {
 
 impl<DB: Backend> ReadTx<'_, DB> {
     pub(crate) fn begin<'a>(
-        shared: &'a Arc<Shared>,
+        shared: &'a Arc<FenceState>,
         run: &'a Arc<Run>,
     ) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
@@ -105,7 +105,7 @@ impl<DB: Backend> fmt::Debug for ReadTx<'_, DB> {
     }
 }
 
-async fn begin(shared: &Arc<Shared>, run: &Arc<Run>) -> Result<(Transaction, Ticket), Error> {
+async fn begin(shared: &Arc<FenceState>, run: &Arc<Run>) -> Result<(Transaction, Ticket), Error> {
     let dialect = shared.dialect();
     let mut ticket = Ticket::new(run, Stage::Optional);
     #[cfg(feature = "testing")]
@@ -129,7 +129,7 @@ async fn begin(shared: &Arc<Shared>, run: &Arc<Run>) -> Result<(Transaction, Tic
 /// Must not be dropped half-way.
 async fn begin_on(
     mut conn: Connection,
-    shared: Arc<Shared>,
+    shared: Arc<FenceState>,
     beginning: Ticket,
 ) -> Result<Begun, sqlx::Error> {
     let run = beginning.run();

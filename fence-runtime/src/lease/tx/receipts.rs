@@ -11,7 +11,7 @@ use crate::{
         limits::{LOOKUP_TIMEOUT, jittered},
     },
     db::{End, Identity, List, Values, receipts},
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
 };
 
 const LOOKUP_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ pub(super) enum Undecided {
 /// Looks up how the fenced transaction `tx_id` ended. Its connection must be closed by then.
 /// Without a receipt, the lookup needs the statements that find its `step`, and its server session.
 pub(crate) async fn look_up(
-    shared: &Shared,
+    shared: &FenceState,
     id: &Identity,
     tx_id: &str,
     step: Option<(List, Values)>,
@@ -60,7 +60,7 @@ pub(crate) async fn look_up(
 }
 
 /// Follows a confirmed commit. Deleting its receipt keeps a run of weeks from filling the table.
-pub(super) async fn spend(shared: &Shared, id: &Identity, tx_id: &str) {
+pub(super) async fn spend(shared: &FenceState, id: &Identity, tx_id: &str) {
     if id.receipts.spend(tx_id) >= SPENT_BATCH {
         shared.prune(id.clone(), |link, id| Box::pin(receipts::prune_spent(link, id))).await;
     }

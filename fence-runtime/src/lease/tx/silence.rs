@@ -33,7 +33,7 @@ use crate::{
         idle_time, is_executing,
         statement::Syntax,
     },
-    lease::state::{lease_query::run_query, shared::Shared},
+    lease::state::{lease_query::run_query, shared::FenceState},
 };
 
 /// A response may be on its way, so the session must be idle in this many checks in a row.
@@ -95,7 +95,7 @@ impl Wake for Traffic {
 }
 
 impl Watch {
-    pub(super) fn new(shared: &Shared, session: Values, ttl: Duration) -> Arc<Self> {
+    pub(super) fn new(shared: &FenceState, session: Values, ttl: Duration) -> Arc<Self> {
         let (connections, tables) = (shared.connections.clone(), shared.tables.clone());
         let interval = MIN_INTERVAL.max(ttl / 4);
         Arc::new(Self { connections, tables, session, interval, failure: OnceLock::new() })

@@ -16,7 +16,7 @@ const ESTIMATE_TOLERANCE: i64 = 2_000_000;
 /// Travels with an acquire, and with the commit or release that ends the run.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    pub(crate) basis: Basis,
+    pub(crate) row_state: RowState,
     pub(crate) start: Start,
     pub(crate) changes: Changes,
     /// The other names that are bound to the job's schedule row.
@@ -35,15 +35,15 @@ pub(crate) struct Attempt {
 
 /// What an attempt knows about its work row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Basis {
+pub(crate) enum RowState {
     /// The row does not exist yet.
     New,
     /// The row has the version that was read.
     Stored,
     /// Nothing was read, so the database counts the attempt.
     Unplanned,
-    /// The same, for a run that has already started without a row.
-    Late,
+    /// Nothing was read, and the run has already started without a row.
+    AlreadyRunning,
     /// It starts nothing: see [`Step::Confirm`](super::Step::Confirm).
     Void,
 }
@@ -62,9 +62,9 @@ impl Attempt {
             true => due.max(now - ESTIMATE_TOLERANCE)..=now.saturating_add(ESTIMATE_TOLERANCE),
             false => 0..=i64::MAX,
         };
-        let basis = if start.row.version == NEW { Basis::New } else { Basis::Stored };
+        let row_state = if start.row.version == NEW { RowState::New } else { RowState::Stored };
         Self {
-            basis,
+            row_state,
             start,
             changes,
             other_names: snapshot.other_names.clone(),
@@ -76,9 +76,9 @@ impl Attempt {
         }
     }
 
-    pub(crate) fn unplanned(basis: Basis, row: WorkRow, history: Option<Duration>) -> Self {
+    pub(crate) fn unplanned(row_state: RowState, row: WorkRow, history: Option<Duration>) -> Self {
         Self {
-            basis,
+            row_state,
             ..Self::planned(Start::of(row), Changes::new(), &Snapshot::default(), 0, history)
         }
     }

@@ -15,7 +15,7 @@ use super::{Sweep, TABLES, pace::Pace, recent_history};
 use crate::{
     base::{error::Error, limits::jittered},
     db::Identity,
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
     work::{
         run_work::RunWork,
         sql::prune::{PAGE, Position, Table},
@@ -29,7 +29,7 @@ const IDLE_DELAY: Duration = Duration::from_secs(5);
 const MIN_DELAY: Duration = Duration::from_millis(50);
 
 /// Starts the task unless it is running. It ends with the fence.
-pub(crate) fn start(shared: &Arc<Shared>) {
+pub(crate) fn start(shared: &Arc<FenceState>) {
     shared.pruning.start(|wake| {
         let activity = shared.pruning.activity.clone();
         tokio::spawn(sweep_after_delay(Arc::downgrade(shared), wake, activity))
@@ -38,7 +38,7 @@ pub(crate) fn start(shared: &Arc<Shared>) {
 
 /// The body of the task. `wake` ends the delay early.
 pub(crate) async fn sweep_after_delay(
-    fence: Weak<Shared>,
+    fence: Weak<FenceState>,
     wake: Arc<Notify>,
     activity: Arc<Notify>,
 ) {
@@ -50,7 +50,7 @@ pub(crate) async fn sweep_after_delay(
 }
 
 /// Speeds up the sweep if this run writes rows that expire.
-pub(crate) fn count_run(shared: &Arc<Shared>, id: &Identity) {
+pub(crate) fn count_run(shared: &Arc<FenceState>, id: &Identity) {
     let expiring = id.work.as_ref().filter(|work| work.kept.is_some());
     if expiring.is_some() || RunWork::of(id).attempt.is_some() {
         shared.pruning.count_run(&id.name, expiring.map(|work| &work.key));
@@ -60,7 +60,7 @@ pub(crate) fn count_run(shared: &Arc<Shared>, id: &Identity) {
 
 /// For a process that is about to end: sweeps a page of each table, and more for each of its runs.
 /// It sends nothing if there was no run.
-pub(crate) async fn sweep_once(shared: &Shared) {
+pub(crate) async fn sweep_once(shared: &FenceState) {
     let runs = shared.pruning.take_runs();
     for (mut sweep, mut pace) in first_sweeps(shared).into_iter().filter(|_| runs > 0) {
         pace.advance(Duration::ZERO, runs);
@@ -79,7 +79,7 @@ pub(crate) async fn sweep_once(shared: &Shared) {
 }
 
 /// A sweep starts only after a run or a poll, so that an idle service lets its database sleep.
-async fn sweep_tables(fence: Weak<Shared>, activity: &Notify) {
+async fn sweep_tables(fence: Weak<FenceState>, activity: &Notify) {
     let Some(shared) = fence.upgrade() else { return };
     shared.pruning.mark_long_lived();
     let mut sweeps = first_sweeps(&shared);
@@ -106,7 +106,7 @@ async fn sweep_tables(fence: Weak<Shared>, activity: &Notify) {
 
 /// The completion records are swept from those of a random run. Replicas then share the table, and
 /// frequent restarts do not keep them from reaching its end.
-fn first_sweeps(shared: &Shared) -> Vec<(Sweep, Pace)> {
+fn first_sweeps(shared: &FenceState) -> Vec<(Sweep, Pace)> {
     let sweeps = TABLES.into_iter().map(Sweep::new).map(|mut sweep| {
         if let (Table::Completions, Some((lease, key))) = (sweep.table, shared.pruning.sample()) {
             sweep.after = Some(Position::of_completion(shared.dialect(), lease.as_str(), &key));
@@ -117,7 +117,7 @@ fn first_sweeps(shared: &Shared) -> Vec<(Sweep, Pace)> {
     sweeps.collect()
 }
 
-async fn step(shared: &Shared, sweep: &mut Sweep, pace: &mut Pace) {
+async fn step(shared: &FenceState, sweep: &mut Sweep, pace: &mut Pace) {
     let table = sweep.table;
     match sweep.step(shared).await {
         Ok(rows) => {

@@ -12,7 +12,7 @@ use crate::{
         limits::PRUNE_TIMEOUT,
         model::{lease::LeaseName, micros::micros},
     },
-    lease::state::shared::Shared,
+    lease::state::shared::FenceState,
     work::sql::prune::{
         Page, Position, Table, dependents, expired_completions, expired_history, expired_steps,
         newest_due_history, prune_completed, prune_work,
@@ -43,7 +43,7 @@ impl Sweep {
         Self { table, after: None, is_partial: false, lease: None }
     }
 
-    async fn finish(mut self, shared: &Shared) -> Result<(), Error> {
+    async fn finish(mut self, shared: &FenceState) -> Result<(), Error> {
         self.step(shared).await?;
         while self.after.is_some() {
             self.step(shared).await?;
@@ -52,7 +52,7 @@ impl Sweep {
     }
 
     /// Prunes the next page, and returns how many of its rows were obsolete.
-    async fn step(&mut self, shared: &Shared) -> Result<usize, Error> {
+    async fn step(&mut self, shared: &FenceState) -> Result<usize, Error> {
         let page = Box::pin(async {
             let (rows, last) = match self.table {
                 Table::Completions => self.obsolete_completions(shared).await?,
@@ -86,7 +86,7 @@ impl Sweep {
         Ok(count)
     }
 
-    async fn obsolete_history(&self, shared: &Shared) -> Result<Page<Position>, Error> {
+    async fn obsolete_history(&self, shared: &FenceState) -> Result<Page<Position>, Error> {
         let retention = shared.history.and_then(|it| it.as_micros().try_into().ok());
         let page =
             shared.run_query(FAILED, (self.after.clone(), retention), |link, (after, kept)| {
@@ -95,7 +95,7 @@ impl Sweep {
         page.await
     }
 
-    async fn obsolete_completions(&self, shared: &Shared) -> Result<Page<Position>, Error> {
+    async fn obsolete_completions(&self, shared: &FenceState) -> Result<Page<Position>, Error> {
         let page = shared.run_query(FAILED, self.clone(), |link, Self { lease, after, .. }| {
             let lease = lease.as_ref().map(LeaseName::as_str);
             Box::pin(expired_completions(link, lease, after.as_ref()))
@@ -124,7 +124,7 @@ impl Sweep {
 
 /// Prunes the newest `count` entries of the history whose retention has passed. The sweep ends
 /// after those, because [`expired_history`] stops at the first page that is newer.
-async fn recent_history(shared: &Shared, count: u64) -> Result<(), Error> {
+async fn recent_history(shared: &FenceState, count: u64) -> Result<(), Error> {
     let Some(retention) = shared.history.map(micros) else { return Ok(()) };
     let start = shared.run_query(FAILED, (retention, count), |link, &(retention, count)| {
         Box::pin(newest_due_history(link, retention, count))
@@ -133,7 +133,7 @@ async fn recent_history(shared: &Shared, count: u64) -> Result<(), Error> {
 }
 
 /// One pass over every table, without delays.
-pub(crate) fn everything(shared: &Shared) -> BoxFuture<'_, Result<(), Error>> {
+pub(crate) fn everything(shared: &FenceState) -> BoxFuture<'_, Result<(), Error>> {
     Box::pin(async move {
         for table in TABLES {
             Sweep::new(table).finish(shared).await?;
@@ -144,7 +144,7 @@ pub(crate) fn everything(shared: &Shared) -> BoxFuture<'_, Result<(), Error>> {
 
 /// Prunes the completion records of one lease, at most once an hour. A short-lived process relies
 /// on this, and so does a `once` key that is meant to run again after its retention.
-pub(crate) async fn lease(shared: &Shared, name: &LeaseName) {
+pub(crate) async fn lease(shared: &FenceState, name: &LeaseName) {
     if !shared.seen.is_due_for_pruning(name) {
         return;
     }

@@ -31,7 +31,7 @@ use crate::{
     },
     work::{
         plan::{
-            attempt::{Attempt, Basis},
+            attempt::{Attempt, RowState},
             changes::{Transition, exhausted},
             rows::{WorkKind, WorkRow, new_version},
             snapshot::Target,
@@ -317,24 +317,24 @@ pub(super) fn without_lease(
 
 /// Follows the statements that acquire a lease. It is safe to repeat.
 pub(crate) fn start(Claim { name, owner, .. }: &Claim, attempt: &Attempt, holder: &str) -> List {
-    let (Attempt { basis, changes, history, .. }, row) = (attempt, attempt.row());
+    let (Attempt { row_state, changes, history, .. }, row) = (attempt, attempt.row());
     let base = values!(
         ..schedules::base(name, changes, holder, *history), owner: owner,
         completion_key: row.completion_key,
     );
     let values = values!(
         ..base, ..row.values(), owner_token: owner, run_job: row.job, public_key: row.public_key(),
-        unnumbered: row.unnumbered(), is_late: *basis == Basis::Late,
+        unnumbered: row.unnumbered(), is_late: *row_state == RowState::AlreadyRunning,
         longest_delay: Retry::default().longest_delay(),
     );
     let list = schedules::apply(changes, &base, history.is_some());
-    let list = match basis {
-        Basis::New => list.and(&[START_NEW], &values.with_new_version()),
-        Basis::Stored => list.and(&[START], &values),
-        Basis::Unplanned | Basis::Late => {
+    let list = match row_state {
+        RowState::New => list.and(&[START_NEW], &values.with_new_version()),
+        RowState::Stored => list.and(&[START], &values),
+        RowState::Unplanned | RowState::AlreadyRunning => {
             list.and(&[START_UNPLANNED, START_NEW_UNPLANNED], &values)
         }
-        Basis::Void => return List::default(),
+        RowState::Void => return List::default(),
     };
     list.and_if(history.is_some(), &[LOG_START], &values)
 }

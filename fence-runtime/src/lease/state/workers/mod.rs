@@ -26,7 +26,7 @@ pub(crate) use self::{
     backlog::Workers,
     own_commits::{OwnCommits, Scope},
 };
-use super::{active_run::Run, shared::Shared};
+use super::{active_run::Run, shared::FenceState};
 use crate::{
     base::{error::Error, limits::jittered, model::lease::OnLost},
     db::{Identity, Outcome},
@@ -64,7 +64,7 @@ impl fmt::Display for WorkersBehind {
 
 impl std::error::Error for WorkersBehind {}
 
-impl Shared {
+impl FenceState {
     /// Precedes a run. `failed` is the start of the error message.
     pub(crate) async fn await_workers(&self, id: &Identity, failed: &str) -> Result<(), Error> {
         let Some(workers) = &self.workers else { return Ok(()) };

@@ -17,7 +17,7 @@ use crate::{
         driver::{Driver, DriverFuture},
         run_state::loss::Loss,
         sealed::Fenced,
-        state::{active_run::Run, shared::Shared},
+        state::{active_run::Run, shared::FenceState},
         tx::silence::Watch,
     },
 };
@@ -48,7 +48,7 @@ impl<D: Driver> Drop for Lent<D> {
 /// The operations that a fenced transaction and a read have in common.
 #[derive(Clone)]
 pub(crate) struct Channel {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<FenceState>,
     pub(super) run: Arc<Run>,
     /// The transaction's ID.
     pub(super) tx_id: String,
@@ -57,7 +57,7 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    pub(super) fn new(shared: &Arc<Shared>, run: &Arc<Run>) -> Self {
+    pub(super) fn new(shared: &Arc<FenceState>, run: &Arc<Run>) -> Self {
         let timeout = shared.connections.connector.response_timeout;
         let tx_id = new_tx_id();
         let watch = Watch::new(shared, on_driver::session(&tx_id), run.lease.settings.ttl);

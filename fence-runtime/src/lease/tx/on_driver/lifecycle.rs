@@ -25,7 +25,7 @@ use crate::{
         driver::Driver,
         run_state::TxEvent,
         sealed::Fenced,
-        state::{shared::Shared, ticket::Ticket, workers::Scope},
+        state::{shared::FenceState, ticket::Ticket, workers::Scope},
         tx::{
             admission::{self, NotBegun},
             fenced::TxOptions,
@@ -55,7 +55,7 @@ impl Lifecycle {
 
     #[inline(never)]
     pub(crate) fn start(
-        shared: &Arc<Shared>,
+        shared: &Arc<FenceState>,
         mut ticket: Ticket,
         options: TxOptions,
     ) -> BoxFuture<'_, Result<Self, Error>> {

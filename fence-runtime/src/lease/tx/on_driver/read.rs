@@ -18,7 +18,7 @@ use crate::{
         sealed::Fenced,
         state::{
             active_run::Run,
-            shared::{Shared, database_error},
+            shared::{FenceState, database_error},
         },
         tx::{fenced::TxOptions, read::NOT_OPENED},
     },
@@ -28,7 +28,7 @@ const SNAPSHOT: TxOptions =
     TxOptions::new().isolation(Isolation::RepeatableRead).idle_limit(READ_IDLE_TIMEOUT);
 
 pub(crate) async fn read<D: Driver, T, E: From<Error>>(
-    shared: &Arc<Shared>,
+    shared: &Arc<FenceState>,
     run: &Arc<Run>,
     pool: &Fenced<D>,
     body: impl AsyncFnOnce(&mut DriverRead<'_, D>) -> Result<T, E>,
@@ -67,6 +67,6 @@ pub(crate) async fn read<D: Driver, T, E: From<Error>>(
 
 /// Boxed, so that the user's crate does not compile its queries.
 #[inline(never)]
-fn await_workers<'a>(shared: &'a Shared, run: &'a Run) -> BoxFuture<'a, Result<(), Error>> {
+fn await_workers<'a>(shared: &'a FenceState, run: &'a Run) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(shared.await_earlier_commits(run, NOT_OPENED))
 }
