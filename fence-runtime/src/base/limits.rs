@@ -47,6 +47,7 @@ pub(crate) const MAX_RESPONSE_TIMEOUT: Duration = s(60);
 // ---- The builder ----
 
 /// Timeout for all migrations together.
+#[cfg_attr(not(feature = "migrate"), allow(dead_code))]
 pub(crate) const MIGRATION_TIMEOUT: Duration = s(900);
 /// How long the builder waits for another process to finish migrating.
 #[cfg(feature = "mysql")]

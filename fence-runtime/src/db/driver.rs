@@ -101,16 +101,16 @@ pub(super) use driver;
 // have to repeat.
 impl<DB: Backend> sqlx::Type<DB> for FenceToken {
     fn type_info() -> DB::TypeInfo {
-        DB::Driver::number_type()
+        DB::FenceAdapter::number_type()
     }
 
     fn compatible(ty: &DB::TypeInfo) -> bool {
-        DB::Driver::is_number(ty)
+        DB::FenceAdapter::is_number(ty)
     }
 }
 
 impl<'q, DB: Backend> sqlx::Encode<'q, DB> for FenceToken {
     fn encode_by_ref(&self, buffer: &mut DB::ArgumentBuffer) -> Result<IsNull, BoxDynError> {
-        DB::Driver::encode_number(self.get(), buffer)
+        DB::FenceAdapter::encode_number(self.get(), buffer)
     }
 }

@@ -18,7 +18,7 @@ pub trait Migrations: Sql {
     /// The numbered migrations: version, name, text.
     fn migrations(&self) -> &'static [(i64, &'static str, &'static str)];
     /// Prepares format 1 tables for the numbered migrations.
-    fn from_format_1(&self) -> &'static str;
+    fn format_1_upgrade(&self) -> &'static str;
     /// Creates the routines that only make jobs faster, with a `-- step` for each.
     fn routines(&self) -> Option<&'static str> {
         None
@@ -91,7 +91,7 @@ pub trait Migrations: Sql {
     ) -> Result<bool, sqlx::Error> {
         Ok(false)
     }
-    /// Finds the first of the [`ROUTINES`](Self::ROUTINES) that cannot be called. If there is none,
+    /// Finds the first of the [`Self::routines`] that cannot be called. If there is none,
     /// the connections of these tables use them from now on.
     async fn check_routines(
         &self,

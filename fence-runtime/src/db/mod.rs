@@ -2,8 +2,9 @@
 //! `base`.
 //!
 //! The traits beside this file cover what differs, and each database has a folder that implements
-//! them. [`store`] has the statements of the lease protocol that all databases share. The SQL of
-//! any other feature is in that feature's layer.
+//! them. That folder's `mod.rs` says which locks keep a takeover out of a fenced transaction.
+//! [`store`] has the statements of the lease protocol that all databases share. The SQL of any
+//! other feature is in that feature's layer.
 //!
 //! The database's type ends at [`Backend`], [`Driver`] and
 //! [`TypedPool`](connection::service_pool::TypedPool). All other code has a [`Dialect`] and a
@@ -120,7 +121,7 @@ pub trait Backend: Database<Arguments: IntoArguments<Self>, Connection: Sync> {
     /// fence's adapter for this database. An associated type, so that none of its functions gets in
     /// the way of a user's own trait over databases.
     #[doc(hidden)]
-    type Driver: Connecting<Db = Self>;
+    type FenceAdapter: Connecting<Db = Self>;
 }
 
 /// Everything that fence needs from a database.

@@ -2,8 +2,8 @@
 //!
 //! In a statement, `$name` is a parameter. Braces are filled in once for each fence: `{leases}` is
 //! a table, `{micros x}` and `{bytes x}` read a column, `{rule_of x}` names the lease row that
-//! pauses a job, and `{lease_key}` is [`Sql::LEASE_KEY`]. The rest are [`Fragments`], or
-//! [`Sql::words`].
+//! pauses a job, and `{lease_key}` is `Sql::lease_key`. The rest are [`Fragments`], or
+//! [`Sql::words`](super::Sql::words).
 
 use std::{
     collections::HashMap,
@@ -110,7 +110,6 @@ fn translate(word: &str, tables: &Tables) -> String {
         (Some(("bytes", column)), _) => dialect.bytewise(column),
         (Some(("rule_of", column)), _) => dialect.concat(&format!("'{RULE}'"), column),
         (_, Some((_, sql))) => (*sql).to_owned(),
-
         _ if word == "lease_key" => dialect.lease_key().to_owned(),
         _ if word.starts_with("fence_") => tables.name(word),
         _ => tables.name(&format!("fenced_job_{word}")),

@@ -14,7 +14,7 @@ pub(crate) trait OldDatabase: Database<Connection: Client> {
     /// The same options for the database `name`.
     fn with_database(options: Options<Self>, name: &str) -> Options<Self>;
 
-    /// As [`Probe::keeps_session`](super::Probe::keeps_session), for the options of sqlx 0.8.
+    /// As [`Connecting::keeps_session`](super::Connecting), for the options of sqlx 0.8.
     fn keeps_session(
         _options: Options<Self>,
         _other: &mut dyn Client,

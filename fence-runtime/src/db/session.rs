@@ -107,7 +107,7 @@ pub trait SessionState: Any + Send + Sync {
         false
     }
 
-    /// The open fenced transaction of this self.
+    /// The open fenced transaction of this session.
     fn commit_id(&self) -> CommitId {
         CommitId::Transaction(0)
     }

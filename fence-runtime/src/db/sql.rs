@@ -29,7 +29,7 @@ pub trait Sql: fmt::Debug + Send + Sync {
     ///
     /// | word | meaning |
     /// |---|---|
-    /// | `now` | [`Self::NOW`] |
+    /// | `now` | [`Self::now`] |
     /// | `clock`, `microsecond` | the live clock and its unit, in the type of `leased_until` |
     /// | `moment` | as `clock`, but constant within a statement |
     /// | `released` | `leased_until` after a release |

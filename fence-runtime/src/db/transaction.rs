@@ -198,8 +198,7 @@ pub(crate) fn new_tx_id() -> String {
 /// Begins and ends the transactions of jobs.
 #[async_trait]
 pub trait Transactions: Sql {
-    /// After a rollback the database can always tell a transaction that something had committed
-    /// from one that a deadlock had rolled back.
+    /// Whether a rollback can always distinguish an early commit from a deadlock.
     fn detects_early_commits(&self) -> bool;
 
     /// Opens a fenced transaction, and returns its server session. `None`: this run does not hold
@@ -211,8 +210,8 @@ pub trait Transactions: Sql {
         tx_id: &str,
         opening: &Opening,
     ) -> sqlx::Result<Option<Values>>;
-    /// Proves that the transaction is the one that `begin` has opened, and commits it. `lease`: a
-    /// release is part of the transaction.
+    /// Proves that the transaction is the one that `begin` has opened, and commits it. `lease` says
+    /// what fence writes before COMMIT.
     async fn commit(
         &self,
         link: &mut Link<'_>,
@@ -229,7 +228,7 @@ pub trait Transactions: Sql {
     async fn begin_read(&self, link: &mut Link<'_>, id: &Identity) -> sqlx::Result<Values>;
     /// Ends a read. [`Outcome::Unknown`]: it was no longer the transaction that was opened.
     async fn end_read(&self, link: &mut Link<'_>, tx_id: &str) -> End;
-    /// Rejects further writes on such a session, if the driver has ended the transaction.
+    /// Behind a transaction pooler, rejects further writes if the driver has ended the transaction.
     fn contain(&self, _link: &mut Link<'_>) {}
     /// Selects `is_executing` of the server session that `begin` or `begin_read` returned.
     fn find_session(&self, _tables: &Tables, _session: &Values) -> List {

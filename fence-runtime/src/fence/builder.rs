@@ -28,7 +28,12 @@ pub struct FenceBuilder<DB: Backend> {
 
 impl<DB: Backend> FenceBuilder<DB> {
     pub(crate) fn new(pool: Pool<DB>) -> Self {
-        Self { pool, direct: None, keeper_options: None, config: Config::new(DB::Driver::DIALECT) }
+        Self {
+            pool,
+            direct: None,
+            keeper_options: None,
+            config: Config::new(DB::FenceAdapter::DIALECT),
+        }
     }
 
     /// The pool without its type. Fails if an option is invalid.
@@ -121,7 +126,7 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// The TTL of jobs that set none. Default: [`DEFAULT_TTL`].
+    /// The TTL of jobs that set none. Default: [`DEFAULT_TTL`](crate::DEFAULT_TTL).
     pub fn default_ttl(mut self, ttl: Duration) -> Self {
         self.config.default_ttl = ttl;
         self
@@ -213,7 +218,7 @@ impl<DB: Backend> FenceBuilder<DB> {
 impl<DB: Backend> fmt::Debug for FenceBuilder<DB> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FenceBuilder")
-            .field("database", &DB::Driver::DIALECT.name())
+            .field("database", &DB::FenceAdapter::DIALECT.name())
             .finish_non_exhaustive()
     }
 }

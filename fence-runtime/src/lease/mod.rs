@@ -3,7 +3,7 @@
 //! [`acquire`] takes a lease and raises its token, and the [`keeper`] renews and releases it. Each
 //! transaction of [`tx`] begins with the fencing check, whose lock keeps a takeover out until the
 //! commit. [`run_state`] decides what a run may still start, and how it has ended. The
-//! [`fenced_pool`] has an argument of its own.
+//! [`fenced_pool`] is safe for another reason: a successor first ends the old owner's sessions.
 //!
 //! This layer does not know why a job runs. Its callers add their statements to its transactions
 //! through [`Bookkeeping`](crate::db::Bookkeeping).

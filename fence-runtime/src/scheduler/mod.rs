@@ -1,6 +1,8 @@
-//! Runs many scheduled jobs from one loop, without a leader or a queue.
+//! Decides when each of many scheduled jobs is polled and started. It runs them from one loop,
+//! without a leader or a queue, and uses `run` and the layers below it.
 //!
 //! [`core`](self::core) makes the decisions, and [`event_loop`] does the I/O. Read them first.
+//! Only this file, [`source`] and [`continuous`] know the types of the jobs and of the database.
 
 use std::{
     fmt,
@@ -200,13 +202,13 @@ impl<DB: Backend> Scheduler<'static, DB> {
     }
 }
 
-/// Runs the loop with a task for each run and each list.
 fn run(setup: Setup<'_>) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         EventLoop::new(setup, Mode::Service).run().await;
     })
 }
 
+/// Runs the loop with a task for each run and each list.
 fn run_with_tasks(mut event_loop: EventLoop<'static>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let spawn: Spawn<'static> = |work| {

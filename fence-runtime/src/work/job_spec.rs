@@ -46,7 +46,6 @@ pub(crate) struct JobSpec {
     pub(crate) caller: Caller,
     pub(crate) reporting: Reporting,
     pub(crate) telemetry: Telemetry,
-
     pub(crate) scheduling: Scheduling,
     neighbours: Vec<Arc<str>>,
     history: Option<Duration>,

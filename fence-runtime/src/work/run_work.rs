@@ -75,6 +75,11 @@ impl RunWork {
         planned.or(id.work.as_ref().map(|work| &*work.key))
     }
 
+    /// Whether the work may not start, if the acquire has stored this attempt.
+    fn is_outdated(&self, attempt: Option<i64>, is_held_back: bool) -> bool {
+        is_held_back || (self.attempt.is_some() && attempt.is_none())
+    }
+
     fn has_history(&self) -> bool {
         self.attempt.as_ref().is_some_and(|it| it.history.is_some())
     }
@@ -99,11 +104,10 @@ impl Bookkeeping for RunWork {
         let attempt = response.int("attempts")?;
         // The work is dismissed, postponed, or given up by its job.
         let is_held_back = response.int("is_held_back")? == Some(1);
-        let is_attempt_missing = self.attempt.is_some() && attempt.is_none();
         Ok(WorkStart {
             attempt,
             has_earlier_steps: response.int("has_earlier_steps")? == Some(1),
-            is_outdated: is_held_back || is_attempt_missing,
+            is_outdated: self.is_outdated(attempt, is_held_back),
         })
     }
 
@@ -136,5 +140,22 @@ impl Bookkeeping for RunWork {
         let statements = transitions::after_release(claim, attempt, end);
         let find_given_up = statements.has(&[FIND_GIVEN_UP]).then_some(FIND_GIVEN_UP);
         AfterRelease { statements, find_given_up }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_is_outdated_if_it_is_held_back_or_its_attempt_was_not_stored() {
+        let row = WorkRow::new("lease", "job", WorkKind::Once, "key", 0);
+        let attempt = Some(Attempt::unplanned(RowState::Unplanned, row, None).into());
+        let counted = RunWork { attempt, ..RunWork::default() };
+        assert!(!counted.is_outdated(Some(1), false));
+        assert!(counted.is_outdated(None, false));
+        assert!(counted.is_outdated(Some(1), true));
+        assert!(!RunWork::default().is_outdated(None, false));
+        assert!(RunWork::default().is_outdated(None, true));
     }
 }

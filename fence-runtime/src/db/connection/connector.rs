@@ -45,7 +45,6 @@ pub(crate) struct Connector {
     pub(crate) response_timeout: Duration,
     /// What `build` verifies. `None`: an `Admin` without a fence, which works through any pooler.
     pub(crate) pooler: Option<Pooler>,
-
     /// Decided by the first renewal connection.
     renewal_runs_hook: OnceLock<bool>,
     /// One extra connection at a time, so that a slow server does not get twice the load.
@@ -66,7 +65,6 @@ impl Connector {
             pool,
             response_timeout,
             pooler: None,
-
             renewal_runs_hook: OnceLock::new(),
             diagnosing: Arc::default(),
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::BoxFuture};
 use sqlx::{
     Pool,
     pool::{PoolConnection, PoolOptions},
@@ -29,11 +29,11 @@ pub(crate) trait Hooked: Send + Sync {
     fn release(&mut self, timeout: Duration);
     /// Runs `before_acquire` after a [`release`](Self::release). If that hook rejects the
     /// connection, a new one for this `purpose` replaces it. False: it was closed on release.
-    async fn acquire(
+    fn acquire(
         &mut self,
         service: &dyn ServicePool,
         purpose: Purpose,
-    ) -> Result<bool, sqlx::Error>;
+    ) -> BoxFuture<'_, Result<bool, sqlx::Error>>;
     /// Whether [`acquire`](Self::acquire) would have to wait for `after_release` and its ping.
     fn is_releasing(&self) -> bool;
     /// Waits for `after_release`.
@@ -78,7 +78,7 @@ impl<DB: Backend> PoolOfOne<DB> {
 #[async_trait]
 impl<DB: Backend> Hooked for PoolOfOne<DB> {
     fn conn(&mut self) -> &mut Conn {
-        DB::Driver::conn(self.conn.as_mut().expect(HELD))
+        DB::FenceAdapter::conn(self.conn.as_mut().expect(HELD))
     }
 
     fn release(&mut self, timeout: Duration) {
@@ -88,19 +88,22 @@ impl<DB: Backend> Hooked for PoolOfOne<DB> {
         }
     }
 
-    async fn acquire(
+    fn acquire(
         &mut self,
         service: &dyn ServicePool,
         purpose: Purpose,
-    ) -> Result<bool, sqlx::Error> {
+    ) -> BoxFuture<'_, Result<bool, sqlx::Error>> {
+        // This may call the user's code, and the future may be polled in another runtime's context.
         let options = service.typed::<DB>().options(purpose);
-        self.released().await;
-        if self.pool.size() == 0 {
-            return Ok(false);
-        }
-        self.pool.set_connect_options(options);
-        self.conn = Some(self.pool.acquire().boxed().await?);
-        Ok(true)
+        Box::pin(async move {
+            self.released().await;
+            if self.pool.size() == 0 {
+                return Ok(false);
+            }
+            self.pool.set_connect_options(options);
+            self.conn = Some(self.pool.acquire().boxed().await?);
+            Ok(true)
+        })
     }
 
     fn is_releasing(&self) -> bool {
@@ -115,7 +118,7 @@ impl<DB: Backend> Hooked for PoolOfOne<DB> {
     }
 
     fn detach(self: Box<Self>) -> Box<Conn> {
-        DB::Driver::boxed(self.into_inner())
+        DB::FenceAdapter::boxed(self.into_inner())
     }
 
     async fn close(mut self: Box<Self>) {

@@ -71,6 +71,6 @@ async fn replace<DB: Backend>(
 ) -> sqlx::Result<()> {
     let service = connections.connector.pool.typed::<DB>().pool.options();
     let hooked = PoolOfOne::connect(service, connect_options::<DB>(&connections)).await?;
-    close(DB::Driver::boxed(std::mem::replace(conn, hooked.into_inner()))).await;
-    DB::Driver::conn(conn).execute(connections.dialect().make_read_only()).await
+    close(DB::FenceAdapter::boxed(std::mem::replace(conn, hooked.into_inner()))).await;
+    DB::FenceAdapter::conn(conn).execute(connections.dialect().make_read_only()).await
 }

@@ -91,13 +91,13 @@ impl<DB: Backend> TypedPool<DB> {
             // sqlx does not export the type of a level.
             options = options.log_statements("trace".parse().expect("a valid level"));
         }
-        DB::Driver::options(options, purpose)
+        DB::FenceAdapter::options(options, purpose)
     }
 }
 
 impl<DB: Backend> ServicePool for TypedPool<DB> {
     fn dialect(&self) -> Dialect {
-        DB::Driver::DIALECT
+        DB::FenceAdapter::DIALECT
     }
 
     fn endpoint(&self, purpose: Purpose) -> Arc<dyn Endpoint> {
@@ -150,22 +150,22 @@ impl<DB: Backend> Endpoint for TypedEndpoint<DB> {
     }
 
     async fn connect_plain(&self) -> sqlx::Result<Box<Conn>> {
-        self.options.connect().await.map(DB::Driver::boxed)
+        self.options.connect().await.map(DB::FenceAdapter::boxed)
     }
 
     async fn keeps_session(&self, other: &mut Conn, timeout: Duration) -> sqlx::Result<bool> {
-        DB::Driver::keeps_session(&self.options, other, timeout).await
+        DB::FenceAdapter::keeps_session(&self.options, other, timeout).await
     }
 
     fn check(&self) -> Result<(), Error> {
-        DB::Driver::check_options(&self.options)
+        DB::FenceAdapter::check_options(&self.options)
     }
 
     fn address(&self) -> String {
-        DB::Driver::address(&self.options)
+        DB::FenceAdapter::address(&self.options)
     }
 
     fn optional_tls(&self) -> Option<OptionalTls<'_>> {
-        DB::Driver::optional_tls(&self.options)
+        DB::FenceAdapter::optional_tls(&self.options)
     }
 }

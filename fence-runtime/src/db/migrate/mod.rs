@@ -35,7 +35,7 @@ pub struct Step {
 /// # Errors
 /// [`ErrorKind::Config`] if the schema or the prefix is not a valid name.
 pub fn steps<DB: Backend>(schema: Option<&str>, table_prefix: &str) -> Result<Vec<Step>, Error> {
-    Ok(numbered(&Tables::new(DB::Driver::DIALECT, schema, table_prefix)?))
+    Ok(numbered(&Tables::new(DB::FenceAdapter::DIALECT, schema, table_prefix)?))
 }
 
 /// Returns the SQL that upgrades format 1 tables: a conversion, followed by all [`steps`].
@@ -49,7 +49,7 @@ pub fn from_format_1<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,
 ) -> Result<Vec<Step>, Error> {
-    let tables = Tables::new(DB::Driver::DIALECT, schema, table_prefix)?;
+    let tables = Tables::new(DB::FenceAdapter::DIALECT, schema, table_prefix)?;
     Ok([conversion(&tables)].into_iter().chain(numbered(&tables)).collect())
 }
 
@@ -58,7 +58,7 @@ pub fn routines<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,
 ) -> Result<Vec<String>, Error> {
-    Ok(routines_of(&Tables::new(DB::Driver::DIALECT, schema, table_prefix)?))
+    Ok(routines_of(&Tables::new(DB::FenceAdapter::DIALECT, schema, table_prefix)?))
 }
 
 /// Returns the SQL that removes fence with all its data, for the `down` step of a migration tool.
@@ -73,11 +73,11 @@ pub fn uninstall_steps<DB: Backend>(
     schema: Option<&str>,
     table_prefix: &str,
 ) -> Result<Vec<Step>, Error> {
-    if let Some(schema) = schema.filter(|_| DB::Driver::SYNTAX == Syntax::Sqlite) {
+    if let Some(schema) = schema.filter(|_| DB::FenceAdapter::SYNTAX == Syntax::Sqlite) {
         let message = format!("SQLite has no schema {schema:?}: pass `None`");
         return Err(Error::new(ErrorKind::Config, message));
     }
-    let tables = Tables::new(DB::Driver::DIALECT, schema, table_prefix)?;
+    let tables = Tables::new(DB::FenceAdapter::DIALECT, schema, table_prefix)?;
     let steps = (1..).zip(tables.dialect.removal(&tables, None));
     Ok(steps.map(|(version, (name, sql))| Step { version, name, sql: sql + ";\n" }).collect())
 }
@@ -92,7 +92,7 @@ fn numbered(tables: &Tables) -> Vec<Step> {
 }
 
 fn conversion(tables: &Tables) -> Step {
-    filled_in((0, "from_format_1", tables.dialect.from_format_1()), tables)
+    filled_in((0, "from_format_1", tables.dialect.format_1_upgrade()), tables)
 }
 
 fn filled_in((version, name, sql): (i64, &'static str, &str), tables: &Tables) -> Step {

@@ -37,7 +37,7 @@ impl Migrations for My {
         ]
     }
 
-    fn from_format_1(&self) -> &'static str {
+    fn format_1_upgrade(&self) -> &'static str {
         include_str!("../../../migrations/from_format_1/mysql.sql")
     }
 

@@ -1,10 +1,10 @@
 //! MySQL 8.0.19 and MariaDB 10.6, or later. What differs between the two stands in comments that
 //! only one of them reads (`/*!80000 … */` MySQL, `/*M!100600 … */` MariaDB).
 //!
-//! A fenced transaction share-locks the lease's record in the key `uq_fence`. A takeover, which
-//! changes the token in it, does not pass; a renewal, which changes none of its columns, does, as
-//! long as it is pinned to the key PRIMARY. Left to the optimizer, a renewal would use `uq_fence`
-//! once the table is large, and wait for the guard of its own job.
+//! A fenced transaction share-locks the lease's record in the key `uq_fence`. That blocks a
+//! takeover, which changes the token in that record. A renewal is not blocked if it uses the key
+//! PRIMARY. Left to the optimizer, it would use `uq_fence` once the table is large, and wait for
+//! the transaction of its own job.
 
 use sqlx::{
     MySql,
@@ -36,7 +36,7 @@ mod transaction;
 mod triggers;
 
 impl Backend for MySql {
-    type Driver = My;
+    type FenceAdapter = My;
 }
 
 /// The protocol on MySQL and MariaDB.

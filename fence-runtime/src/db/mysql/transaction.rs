@@ -23,8 +23,8 @@ use crate::db::{
 };
 
 statements! {
-    /// The triggers of protected tables read the first three. The server parses and responds to
-    /// each statement, so this and `COMMIT_PROOF` include the test of `CHECK_PRIMARY`.
+    /// The triggers of protected tables read the `@fence_held_*` variables. To save a statement,
+    /// this and `COMMIT_PROOF` include the test of `CHECK_PRIMARY`.
     pub(super) IDENTIFY = "
         SET @fence_held_lease = $lease, @fence_held_token = $token, @fence_held_owner = $owner,
             @fence_transaction = $mark, completion_type = {if_primary}";
@@ -44,7 +44,8 @@ statements! {
             WHERE lease_name = $lease AND leased_until > {now})
         AND fence_token = $token AND owner_token = $owner LOCK IN SHARE MODE";
 
-    /// At SERIALIZABLE that subquery would lock, so it runs in a transaction before the check.
+    /// Above READ COMMITTED, the expiry is tested in a transaction before the check. At
+    /// SERIALIZABLE, the subquery of `GUARD` would lock.
     FIND_LIVE = "
         SELECT COUNT(*) INTO @fence_found FROM {leases} FORCE INDEX (PRIMARY)
         WHERE lease_name = $lease AND leased_until > {now}";

@@ -18,7 +18,9 @@ use crate::db::{
 };
 
 statements! {
-    /// The routine is in migration 1. It takes no floor, so an error undoes its work. `OFFSET 0`
+    /// The routine is in migration 1. If the lease has expired, it locks the row
+    /// `FOR UPDATE SKIP LOCKED`, raises the token, and makes the commit durable. It has no
+    /// parameter for the floor, so this statement fails if the new token is too low. `OFFSET 0`
     /// keeps the subqueries apart, so that the pause is tested before the call.
     ACQUIRE = "
         SELECT *, CASE WHEN fence_token <= $floor AND owner_token = $owner

@@ -1,7 +1,9 @@
 //! PostgreSQL 12 and later.
 //!
-//! A fenced transaction locks the lease's row `FOR KEY SHARE`: that conflicts with a takeover,
-//! which takes the row `FOR UPDATE`, and not with a renewal, which changes no key.
+//! A fenced transaction locks the lease's row `FOR KEY SHARE`. A plain UPDATE does not conflict
+//! with that lock, so a renewal is never blocked. A takeover first locks the row `FOR UPDATE`,
+//! which does conflict. The server then treats its UPDATE as a change of the key, so a check with
+//! an older snapshot reads the new token or fails.
 
 use std::time::Duration;
 
@@ -32,7 +34,7 @@ mod sql;
 mod transaction;
 
 impl Backend for Postgres {
-    type Driver = Pg;
+    type FenceAdapter = Pg;
 }
 
 /// The protocol on PostgreSQL.

@@ -1,7 +1,7 @@
 //! SQLite 3.37 and later.
 //!
 //! `BEGIN IMMEDIATE` takes the one write lock of the file, so that nobody can take over, or renew,
-//! while a fenced transaction is open; its guard is a renewal.
+//! while a fenced transaction is open. So the fencing check also renews the lease.
 
 use sqlx::{Sqlite, sqlite::SqliteRow};
 
@@ -29,7 +29,7 @@ use hooks::Hooks;
 pub(super) use writers::Writers;
 
 impl Backend for Sqlite {
-    type Driver = Lite;
+    type FenceAdapter = Lite;
 }
 
 /// The protocol on SQLite.

@@ -132,8 +132,8 @@ async fn roll_back(TypedLink { conn, session, .. }: &mut TypedLink<'_, Lite>) ->
     if depth == 0 && !is_noticed {
         return End::unknown(NO_TRANSACTION, None);
     }
-    // This fails inside of a transaction. Where something has ended that of the job, sqlx may
-    // still count it, and has this one to roll back.
+    // BEGIN succeeds only if the job's transaction has ended. sqlx may still count that
+    // transaction, and then has the new one to roll back.
     let has_ended = conn.execute("BEGIN").await.is_ok();
     let left = has_ended && !is_noticed;
     if has_ended && depth > 1 {

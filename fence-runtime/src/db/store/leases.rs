@@ -94,7 +94,7 @@ pub trait Leases: Sql + Errors {
     /// Acquires a released lease that still has `$token`, if the clock is between `$valid_from` and
     /// `$valid_until`. It locks the row as a takeover does, and skips it if it is locked.
     fn take_lease(&self) -> Statement;
-    /// Precedes the [`TAKE`](Self::TAKE) of one job's leases, if that cannot read `{job_pause}`.
+    /// Precedes [`Self::take_lease`] for one job's leases, if that cannot read `{job_pause}`.
     fn before_take(&self) -> &'static [Statement] {
         &[]
     }
@@ -139,7 +139,7 @@ pub trait Leases: Sql + Errors {
         &[]
     }
 
-    /// As [`RAISE`](Self::RAISE), for each lease that is released and still has the given token. It
+    /// As [`Self::raise_token`], for each lease that is released and still has the given token. It
     /// skips a locked row: a lease that looks released can still have an open transaction, as
     /// during a revocation.
     fn raise_released(&self, tokens: &[(String, i64)], floor: i64) -> List;

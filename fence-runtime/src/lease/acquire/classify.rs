@@ -109,7 +109,6 @@ pub(super) fn classify(sent: &Sent<'_>, response: AcquireResponse) -> Result<Won
         acquired_at: row.acquired_at_us,
         follows_lost_run: row.outcome.as_deref() == Some(LOST),
         may_follow_sessions: !matches!(row.outcome.as_deref(), None | Some(SUCCEEDED | POSTPONED)),
-
         work_key: response.work,
         start: response.start,
     })

@@ -5,8 +5,7 @@
 //!
 //! | file | stage |
 //! |---|---|
-//! | [`generation`](super::acquire::generation) | records the job's generation, if it has one |
-
+//! | [`generation`] | records the job's generation, if it has one |
 //! | [`query`] | sends the acquire, which raises the token if the lease is free |
 //! | [`classify`] | decides what the response means, without I/O |
 //! | [`won`] | starts to renew a lease that was acquired |

@@ -45,7 +45,6 @@ pub(super) async fn send(
         settings: owner.settings,
         claim: owner.claim.clone(),
         floor,
-
         follows_lost_try: owner.floor_of_lost_try.is_some(),
         holder: shared.holder.clone(),
         keeper: shared.keeper.clone(),

@@ -51,11 +51,11 @@ impl<DB: Backend> Source for FencesPool<DB> {
     }
 
     fn with_database(options: Options<DB>, name: &str) -> Options<DB> {
-        DB::Driver::with_database(options, name)
+        DB::FenceAdapter::with_database(options, name)
     }
 
     fn client(conn: &mut DB::Connection) -> &mut dyn Client {
-        DB::Driver::conn(conn)
+        DB::FenceAdapter::conn(conn)
     }
 }
 

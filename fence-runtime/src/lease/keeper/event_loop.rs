@@ -9,7 +9,7 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
 };
-use tracing::{debug, trace, warn};
+use tracing::{debug, trace};
 
 use super::{
     Command, Ending,
@@ -26,7 +26,7 @@ use crate::{
         },
         model::{
             lease::{OwnerToken, Settings},
-            run_end::{RunEnd, WorkEnd, outcome::SUPERSEDED},
+            run_end::{RunEnd, outcome::SUPERSEDED},
         },
         order::Order,
     },
@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// Log filters name this target, so it does not follow the module path.
-const TARGET: &str = "fence_runtime::keeper::event_loop";
+pub(super) const TARGET: &str = "fence_runtime::keeper::event_loop";
 
 /// How long the keeper sleeps if nothing is due.
 const IDLE_WAKE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -442,9 +442,8 @@ impl EventLoop {
                 return self.roster.confirmed(lease, sent);
             }
             Some(Renewal::Unchanged(row)) => Loss::read(&lease.id, row.as_ref()),
-            Some(Renewal::Blocked) => None,
-            // The response covers fewer leases than the query.
-            None => None,
+            // The response may cover fewer leases than the query.
+            Some(Renewal::Blocked) | None => None,
         };
         let may_have_moved = loss == Some(Loss::RowGone) && self.replacement.is_useful();
         if may_have_moved && self.roster.doubt_missing_row(lease.id.owner) {
@@ -460,19 +459,8 @@ impl EventLoop {
         }
     }
 
-    /// An acquire that got no response may still take effect. So its release is repeated with
-    /// growing delays, for the last time at `until`.
     fn released(&mut self, mut release: Release) {
-        debug!(
-            target: TARGET,
-            lease = %release.claim.name, token = release.token(),
-            "lease released"
-        );
-        release.notify_waiter();
-        let now = Instant::now();
-        if release.token.is_none() && now < release.until {
-            let next = release.until.min(now + FIRST_RETRY_DELAY * (1 << release.times.min(10)));
-            release.times += 1;
+        if let Some(next) = release.confirmed() {
             self.releases.insert((next, release.claim.owner), release);
         }
     }
@@ -492,21 +480,7 @@ impl EventLoop {
             let next = now + jittered(FIRST_RETRY_DELAY);
             self.releases.insert((next, release.claim.owner), release);
         } else {
-            let (lease, token) = (&release.claim.name, release.token());
-            warn!(
-                target: TARGET,
-                %lease, token, error,
-                "lease not released: it will expire by itself"
-            );
-            let work = release.outcome.as_ref().map(|end| end.work);
-            if matches!(work, Some(WorkEnd::GivenUp(_) | WorkEnd::Postponed(_))) {
-                warn!(
-                    target: TARGET,
-                    %lease, token,
-                    "the job's decision may not be stored, so a retry may follow"
-                );
-            }
-            release.notify_waiter();
+            release.abandon(error);
         }
     }
 

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use tokio::{sync::oneshot, time::Instant};
+use tracing::{debug, warn};
 
+use super::event_loop::TARGET;
 use crate::{
     base::{
-        limits::MIN_TTL,
+        limits::{FIRST_RETRY_DELAY, MIN_TTL},
         model::{
             lease::FenceToken,
             run_end::{RunEnd, WorkEnd},
@@ -61,6 +63,39 @@ impl Release {
     pub(super) fn reported(mut self) -> Self {
         self.given_up.take().into_iter().for_each(Expected::report);
         self
+    }
+
+    /// Returns when to repeat the release. An acquire that got no response may still take effect,
+    /// so its release is repeated with growing delays, for the last time at `until`.
+    pub(super) fn confirmed(&mut self) -> Option<Instant> {
+        debug!(target: TARGET, lease = %self.claim.name, token = self.token(), "lease released");
+        self.notify_waiter();
+        let now = Instant::now();
+        if self.token.is_some() || now >= self.until {
+            return None;
+        }
+        let next = self.until.min(now + FIRST_RETRY_DELAY * (1 << self.times.min(10)));
+        self.times += 1;
+        Some(next)
+    }
+
+    /// Ends a release whose last attempt has failed.
+    pub(super) fn abandon(mut self, error: &str) {
+        let (lease, token) = (&self.claim.name, self.token());
+        warn!(
+            target: TARGET,
+            %lease, token, error,
+            "lease not released: it will expire by itself"
+        );
+        let work = self.outcome.as_ref().map(|end| end.work);
+        if matches!(work, Some(WorkEnd::GivenUp(_) | WorkEnd::Postponed(_))) {
+            warn!(
+                target: TARGET,
+                %lease, token,
+                "the job's decision may not be stored, so a retry may follow"
+            );
+        }
+        self.notify_waiter();
     }
 
     pub(super) fn notify_waiter(&mut self) {

@@ -20,7 +20,7 @@ pub(super) struct Watched<E> {
 
 /// Reading a query's SQL consumes it, so other databases get their query untouched.
 const fn is_screened<DB: Backend>() -> bool {
-    matches!(DB::Driver::SYNTAX, Syntax::MySql)
+    matches!(DB::FenceAdapter::SYNTAX, Syntax::MySql)
 }
 
 impl<E> Watched<E> {

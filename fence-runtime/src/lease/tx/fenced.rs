@@ -166,7 +166,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// If the server session ends while the job has this connection, the run loses its lease: fence
     /// cannot interrupt a statement on it.
     pub fn connection(&mut self) -> &mut DB::Connection {
-        self.inner.used().lend().typed::<DB::Driver>()
+        self.inner.used().lend().typed::<DB::FenceAdapter>()
     }
 
     /// Lends `part` a [`sqlx::Transaction`], for functions that require one. It is a savepoint of

@@ -44,7 +44,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(400);
 #[derive(Clone, Copy)]
 pub(super) enum Failure {
     Silent,
-    /// See [`Errors::is_stuck_on_binds`].
+    /// See [`Errors::is_stuck_on_binds`](crate::db::Errors::is_stuck_on_binds).
     WrongBinds,
 }
 

@@ -184,7 +184,7 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
         let sql = statement.sql.clone();
         self.begins = beginning(sql.as_str());
         let idle = self.tx.idle_for_too_long();
-        let upsert = Upsert::of(sql.as_str(), DB::Driver::SYNTAX);
+        let upsert = Upsert::of(sql.as_str(), DB::FenceAdapter::SYNTAX);
         let response = match &upsert {
             Some(Upsert::Uncountable) if !self.rows.contains(&0) => {
                 let message = self.message(
@@ -202,7 +202,10 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
         };
         let mut response = response.map_err(|error| {
             self.failed(
-                &format!("failed{}", disconnect_hint(DB::Driver::DIALECT, idle, Some(&error))),
+                &format!(
+                    "failed{}",
+                    disconnect_hint(DB::FenceAdapter::DIALECT, idle, Some(&error))
+                ),
                 error,
             )
         })?;
@@ -240,7 +243,7 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
         if (response.changed, response.skipped) == (2, 1) && inserts_one_row(sql) {
             return Ok(2);
         }
-        if DB::Driver::SYNTAX != Syntax::MySql || response.returned == 0 {
+        if DB::FenceAdapter::SYNTAX != Syntax::MySql || response.returned == 0 {
             return Ok(response.changed.saturating_sub(response.skipped));
         }
         let clause = match upsert {
@@ -304,9 +307,9 @@ async fn send<DB: Backend>(
     while let Some(part) = parts.try_next().await? {
         match part {
             Either::Left(result) => {
-                response.changed += DB::Driver::rows_affected(&result);
+                response.changed += DB::FenceAdapter::rows_affected(&result);
                 response.last_insert_id =
-                    response.last_insert_id.or(DB::Driver::last_insert_id(&result));
+                    response.last_insert_id.or(DB::FenceAdapter::last_insert_id(&result));
             }
             Either::Right(row) => {
                 response.returned += 1;
@@ -326,7 +329,7 @@ async fn send_counting_duplicates<DB: Backend>(
     tx.used().executor::<DB>().execute(RESET_SKIPPED).await?;
     let response = send(tx.used().executor::<DB>(), statement, fetch).await?;
     let row = tx.used().executor::<DB>().fetch_all(SELECT_SKIPPED).await?.into_iter().next();
-    let skipped = DB::Driver::row(row.ok_or(sqlx::Error::RowNotFound)?).opt_int("skipped")?;
+    let skipped = DB::FenceAdapter::row(row.ok_or(sqlx::Error::RowNotFound)?).opt_int("skipped")?;
     Ok(Response { skipped: skipped.ok_or(sqlx::Error::RowNotFound)?.unsigned_abs(), ..response })
 }
 
@@ -335,7 +338,7 @@ pub(super) fn statement<'q, DB: Backend>(
 ) -> Result<Statement<DB>, Error> {
     let statement = Statement::of(query)
         .map_err(|error| Error::database("an argument could not be encoded", error))?;
-    match why_not_a_write(statement.sql.as_str(), DB::Driver::SYNTAX) {
+    match why_not_a_write(statement.sql.as_str(), DB::FenceAdapter::SYNTAX) {
         None => Ok(statement),
         Some(why) => Err(Error::new(ErrorKind::NotAWrite, why)),
     }

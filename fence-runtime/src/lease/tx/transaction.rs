@@ -115,10 +115,10 @@ impl Transaction {
         return super::executor::Watched {
             watch: self.watch.clone(),
             screen: self.screen.clone(),
-            inner: DB::Driver::executor(self.for_job().conn().typed::<DB::Driver>()),
+            inner: DB::FenceAdapter::executor(self.for_job().conn().typed::<DB::FenceAdapter>()),
         };
         #[cfg(not(any(feature = "mysql", feature = "postgres")))]
-        DB::Driver::executor(self.for_job().conn().typed::<DB::Driver>())
+        DB::FenceAdapter::executor(self.for_job().conn().typed::<DB::FenceAdapter>())
     }
 
     /// Runs a statement of fence's own among the job's.

@@ -1,7 +1,7 @@
 //! The option `delay`. A period gets its work row when it ends, and that row waits.
 //!
 //! The row does not store its start time, so an edit of the delay needs no change of work rows.
-//! `backend/admin/delays.rs` has the same rule in SQL.
+//! `admin/sql/delays.rs` has the same rule in SQL.
 
 use super::{
     rows::{WorkKind, WorkRow},

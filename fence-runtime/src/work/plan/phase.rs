@@ -1,7 +1,7 @@
 //! Decodes a work row into its [`Phase`]. No other Rust code interprets `max_attempts = 0`, a null
 //! `backoff` or the outcome `postponed`.
 //!
-//! The status has the same rules as SQL, in `backend/admin/health.rs`, because it filters many
+//! The status has the same rules as SQL, in `admin/sql/health`, because it filters many
 //! leases. The test `phases` compares the two over generated rows.
 
 use super::{

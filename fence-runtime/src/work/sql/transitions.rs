@@ -11,7 +11,7 @@
 //! ```
 //!
 //! An operator's requests and dismissals change many rows at once, and are in
-//! [`admin::work`](crate::admin::sql::work).
+//! `admin/sql/work.rs`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -34,7 +34,6 @@ use self::{
 use super::connector::Unavailable;
 use crate::base::model::lease::OwnerToken;
 
-/// Users' log filters may name this module.
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "fence_runtime::connection::budget";
 

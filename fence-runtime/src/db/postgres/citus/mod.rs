@@ -7,7 +7,7 @@
 //! transaction deletes from such a table, which is always empty.
 //!
 //! Bulk writes need more than that, which [`bulk`] adds. A worker can apply a commit late, so
-//! `state/workers` waits for it, with the queries of [`commits`] and [`probe`].
+//! `lease/state/workers` waits for it, with the queries of [`commits`] and [`probe`].
 
 pub(super) mod bulk;
 mod commits;

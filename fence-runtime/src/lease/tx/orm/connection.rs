@@ -111,7 +111,7 @@ impl<DB: OrmBackend> Drop for OrmTransaction<DB> {
 /// A savepoint cannot change its transaction, and to ignore the options would be unsafe.
 fn check_options<DB: OrmBackend>(access: Access, options: TransactionOptions) -> Result<(), DbErr> {
     let is_stricter = match options.isolation_level {
-        _ if DB::Driver::DIALECT.has_one_writer() => false,
+        _ if DB::FenceAdapter::DIALECT.has_one_writer() => false,
         Some(IsolationLevel::Serializable) => access.isolation != Isolation::Serializable,
         Some(IsolationLevel::RepeatableRead) => access.isolation == Isolation::ReadCommitted,
         _ => false,
@@ -140,7 +140,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(&statement.sql).map_err(exec_error)?;
                 let query = query::<DB>(statement).map_err(exec_error)?;
                 let result = self.lender.run(self.level(), exec_error, |mut conn| async move {
-                    DB::Driver::executor(conn.typed::<DB>()).execute(query).await
+                    DB::FenceAdapter::executor(conn.typed::<DB>()).execute(query).await
                 });
                 result.await.map(DB::orm_result)
             }
@@ -149,7 +149,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(sql).map_err(exec_error)?;
                 let sql = AssertSqlSafe(sql.to_owned());
                 let result = self.lender.run(self.level(), exec_error, |mut conn| async move {
-                    DB::Driver::executor(conn.typed::<DB>()).execute(sql).await
+                    DB::FenceAdapter::executor(conn.typed::<DB>()).execute(sql).await
                 });
                 result.await.map(DB::orm_result)
             }
@@ -161,7 +161,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(&statement.sql).map_err(query_error)?;
                 let query = query::<DB>(statement).map_err(query_error)?;
                 let row = self.lender.run(self.level(), query_error, |mut conn| async move {
-                    DB::Driver::executor(conn.typed::<DB>()).fetch_optional(query).await
+                    DB::FenceAdapter::executor(conn.typed::<DB>()).fetch_optional(query).await
                 });
                 Ok(row.await?.map(DB::orm_row))
             }
@@ -170,7 +170,7 @@ macro_rules! implement_traits {
                 self.lender.screen.check(&statement.sql).map_err(query_error)?;
                 let query = query::<DB>(statement).map_err(query_error)?;
                 let rows = self.lender.run(self.level(), query_error, |mut conn| async move {
-                    DB::Driver::executor(conn.typed::<DB>()).fetch_all(query).await
+                    DB::FenceAdapter::executor(conn.typed::<DB>()).fetch_all(query).await
                 });
                 Ok(rows.await?.into_iter().map(DB::orm_row).collect())
             }
@@ -195,7 +195,8 @@ macro_rules! implement_traits {
                     let query = query::<DB>(statement).map_err(query_error)?;
                     let rows = self.lender.stream(self.level(), |mut conn| {
                         Box::pin(async_stream::stream! {
-                            let mut rows = DB::Driver::executor(conn.typed::<DB>()).fetch(query);
+                            let executor = DB::FenceAdapter::executor(conn.typed::<DB>());
+                            let mut rows = executor.fetch(query);
                             while let Some(row) = rows.next().await {
                                 yield row.map(DB::orm_row);
                             }

@@ -259,7 +259,7 @@ impl Loan {
             .as_mut()
             .expect("a loan has its connection until it is dropped")
             .conn()
-            .typed::<DB::Driver>()
+            .typed::<DB::FenceAdapter>()
     }
 }
 

@@ -80,7 +80,7 @@ impl<DB: OrmBackend> ReadTx<'_, DB> {
 }
 
 fn backend<DB: Backend>() -> DbBackend {
-    match DB::Driver::SYNTAX {
+    match DB::FenceAdapter::SYNTAX {
         Syntax::Postgres => DbBackend::Postgres,
         Syntax::MySql => DbBackend::MySql,
         Syntax::Sqlite => DbBackend::Sqlite,
