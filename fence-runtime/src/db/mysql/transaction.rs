@@ -36,7 +36,8 @@ statements! {
             @fence_transaction = $mark, completion_type = {if_primary}";
 
     /// The fencing check. The subquery tests the expiry without a lock, so that a rejected check
-    /// holds none, and a renewal can still write the row.
+    /// holds none, and a renewal can still write the row. The outer query must use only the columns
+    /// of `uq_fence`, because InnoDB would otherwise lock the row's primary record too.
     pub(super) GUARD = "
         SELECT CONNECTION_ID() AS session
         FROM {leases} FORCE INDEX (uq_fence)
@@ -57,6 +58,8 @@ statements! {
 
     pub(super) LEAVE_PROOF = "SAVEPOINT fence_transaction_proof";
 
+    /// Before a rollback, fails unless this is still the fenced transaction. `COMMIT_PROOF` does
+    /// the same before a commit.
     PROVE = "
         RELEASE SAVEPOINT fence_transaction_proof;
         SET completion_type =

@@ -1,4 +1,5 @@
-//! The SQL that fences a transaction of another driver, and that finds out how it ended.
+//! The SQL that fences a transaction of another driver, and that finds out how it ended. The
+//! fencing check of fence's own transactions is in `transaction.rs`.
 //!
 //! A guard's transaction inserts a receipt. After the job's closure, fence inserts the same receipt
 //! itself. If that succeeds, the guard has not committed, and now never can.

@@ -29,7 +29,8 @@ statements! {
         WHERE lease_name = $lease AND owner_token = $owner AND fence_token = $token
             AND leased_until > {now}";
 
-    /// The expiry does not matter here, because nobody can have taken over since the check.
+    /// Precedes COMMIT. It renews the lease again, and makes `renewed_at` positive. The expiry does
+    /// not matter here, because nobody can have taken over since the check.
     PROVE = "
         UPDATE {leases} SET leased_until = max(leased_until, {now} + $ttl), renewed_at = {now}
         WHERE lease_name = $lease AND owner_token = $owner AND fence_token = $token";

@@ -1,4 +1,5 @@
-//! `fenced_job_leases`. The statements that lock a lease are in each database's `leases.rs`.
+//! `fenced_job_leases`. Each database has its own statements that lock a lease: the takeover in
+//! `leases.rs`, and the fencing check in `transaction.rs`.
 
 use async_trait::async_trait;
 

@@ -1,5 +1,6 @@
 //! Keeps a job's TRUNCATE, DDL or COMMIT from reaching MySQL or MariaDB. It would commit the
-//! transaction's writes without their step's record, so each retry would repeat them.
+//! transaction's writes without their step's record, so each retry would repeat them. A statement
+//! that this check does not recognize is sent, and the commit then reports what it has done.
 
 use std::sync::{
     Arc,
