@@ -49,6 +49,9 @@ pub trait Probe: Sql {
         None
     }
 
+    /// Whether the pool's `after_connect` hook has left a transaction open on this new connection.
+    async fn is_in_transaction(&self, conn: &mut Conn) -> sqlx::Result<bool>;
+
     /// The tables, on a database without schemas.
     async fn only_place(
         &self,

@@ -238,8 +238,8 @@ fn expect_depth(conn: &impl Connection, expected: usize) -> Result<(), sqlx::Err
         return Ok(());
     }
     let message = format!(
-        "sqlx reports transaction depth {found} instead of {expected}; leave no transaction open \
-         in the pool's hooks. After an update of sqlx, update fence or return to sqlx 0.9.1"
+        "sqlx reports transaction depth {found} instead of {expected}. After an update of sqlx, \
+         update fence or return to sqlx 0.9.1"
     );
     Err(sqlx::Error::Configuration(message.into()))
 }

@@ -10,6 +10,7 @@ use super::{
         tables::quoted_parts,
     },
     My,
+    errors::number_of,
 };
 use crate::base::error::{Error, ErrorKind};
 
@@ -24,6 +25,15 @@ impl Probe for My {
 
     fn select_version(&self) -> Option<&'static str> {
         Some("SELECT VERSION() AS version")
+    }
+
+    /// MySQL has no variable for it. The statement sets the default, and fails in a transaction.
+    async fn is_in_transaction(&self, conn: &mut Conn) -> sqlx::Result<bool> {
+        const IN_TRANSACTION: u16 = 1568;
+        match conn.execute("SET TRANSACTION READ WRITE").await {
+            Err(error) if number_of(&error) == Some(IN_TRANSACTION) => Ok(true),
+            set => set.map(|()| false),
+        }
     }
 
     fn select_database(&self) -> Option<&'static str> {

@@ -53,6 +53,13 @@ impl Probe for Pg {
         Some("SELECT version() AS version")
     }
 
+    /// The two times are equal only in a transaction's first statement. A service's tests may have
+    /// their own `now` in the search path.
+    async fn is_in_transaction(&self, conn: &mut Conn) -> sqlx::Result<bool> {
+        let sql = "SELECT pg_catalog.now() <> pg_catalog.statement_timestamp()";
+        Ok(conn.run(sql).await?.get(0)? == Some("t"))
+    }
+
     async fn places(
         &self,
         conn: &mut Conn,
@@ -97,8 +104,7 @@ impl Probe for Pg {
         let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(stall))).await?;
         let kept = rows.first().map(|row| row.try_get::<String, _>(0)).transpose()?;
         let ends_stalled_clients = kept.is_some_and(|kept| kept != "0");
-        // This fails before PostgreSQL 14. It comes after the COMMIT, so that it cannot abort a
-        // transaction that a hook has left open, for which a later check has a clear error.
+        // This fails before PostgreSQL 14.
         let check = "SELECT set_config('client_connection_check_interval', '300', true)";
         let checks_clients = conn.execute(check).await.is_ok();
         Ok(SessionSettings { checks_clients, ends_stalled_clients, ..SessionSettings::default() })

@@ -3,13 +3,21 @@
 use async_trait::async_trait;
 
 use super::{
-    super::{Client, Conn, Probe, Tables},
+    super::{Client, Conn, Probe, Tables, sql::has_raised},
     Lite, Writers,
 };
 use crate::base::error::{Error, ErrorKind};
 
 #[async_trait]
 impl Probe for Lite {
+    /// A deferred transaction takes no lock.
+    async fn is_in_transaction(&self, conn: &mut Conn) -> sqlx::Result<bool> {
+        match conn.execute("BEGIN DEFERRED; ROLLBACK").await {
+            Err(error) if has_raised(&error, "within a transaction") => Ok(true),
+            begun => begun.map(|()| false),
+        }
+    }
+
     async fn only_place(
         &self,
         conn: &mut Conn,

@@ -27,14 +27,14 @@ conformance! { on postgres:
     a_full_reset_costs_no_login,
     a_failing_hook_is_named,
     renewal_skips_a_hook_that_needs_the_services_task,
-    a_wrong_transaction_depth_is_rejected,
 }
 
 mod every_driver {
     fence_tests::conformance! { on postgres, mysql, mariadb, sqlite:
         no_hook_makes_a_connection_writable,
+        a_hook_that_begins_a_transaction_is_rejected,
     }
-    use super::no_hook_makes_a_connection_writable;
+    use super::*;
 }
 
 tokio::task_local!(static TENANT: u32);
@@ -185,9 +185,12 @@ async fn renewal_skips_a_hook_that_needs_the_services_task(db: PostgresDb) {
     TENANT.scope(1, service).await;
 }
 
-async fn a_wrong_transaction_depth_is_rejected(db: PostgresDb) {
-    let pool = PgPoolOptions::new()
+/// A test may do that, to roll back whatever it writes.
+async fn a_hook_that_begins_a_transaction_is_rejected<D: TestDb>(db: D) {
+    let through_sqlx = PoolOptions::<D::Db>::new()
         .after_connect(|conn, _| Box::pin(async { conn.begin().await.map(std::mem::forget) }));
-    let error = build(&db, pool).await.unwrap_err().to_string();
-    assert!(error.contains("transaction depth 1 instead of 0"), "{error}");
+    for pool in [connecting_with::<D>("BEGIN"), through_sqlx] {
+        let error = build(&db, pool.max_connections(1)).await.unwrap_err().to_string();
+        assert!(error.contains("Jobs use their own connections"), "{error}");
+    }
 }
