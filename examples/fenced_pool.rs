@@ -13,6 +13,8 @@ use tokio::sync::oneshot;
 
 // The service's existing code, which knows nothing of fence.
 
+const TABLE: &str = "CREATE TABLE prices (product bigint PRIMARY KEY, cents bigint NOT NULL)";
+
 trait Prices: Send + Sync {
     fn save(&self, product: i64, cents: i64) -> BoxFuture<'_, sqlx::Result<()>>;
 }
@@ -30,7 +32,7 @@ impl Prices for PgPrices {
     }
 }
 
-/// A retry may repeat this, because it only overwrites the price.
+/// This may be cut off anywhere, and run again, because it only overwrites the price.
 async fn import_prices(prices: Arc<dyn Prices>, supplier: Supplier) {
     let cents = supplier.price().await;
     if prices.save(7, cents).await.is_err() {
@@ -72,8 +74,7 @@ impl Supplier {
 async fn main() -> anyhow::Result<()> {
     let database = postgres().await;
     let pool = PgPool::connect(database.url()).await?;
-    let table = "CREATE TABLE prices (product bigint PRIMARY KEY, cents bigint NOT NULL)";
-    sqlx::query(table).execute(&pool).await?;
+    sqlx::query(TABLE).execute(&pool).await?;
     let fence = Fence::builder(pool.clone()).migrate().build().await?;
 
     let (has_begun, stalled) = oneshot::channel();
@@ -92,5 +93,27 @@ async fn main() -> anyhow::Result<()> {
     let cents: i64 = sqlx::query_scalar("SELECT cents FROM prices").fetch_one(&pool).await?;
     println!("the price in the database: {cents}");
     fence.shutdown(Duration::from_secs(5)).await;
+    Ok(())
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn postgres_the_import_is_fenced_and_survives_a_cut() -> anyhow::Result<()> {
+    use fence_runtime::testing::{assert_fenced, explore};
+
+    let database = postgres().await;
+    let pool = PgPool::connect(database.url()).await?;
+    sqlx::query(TABLE).execute(&pool).await?;
+    let fence = Fence::builder(pool.clone()).migrate().build().await?;
+    let setup = async || Ok(sqlx::query("DELETE FROM prices").execute(&pool).await.map(drop)?);
+    let job = || import(Supplier { cents: 120, stall: None });
+    assert_fenced(&fence, setup, job).await;
+
+    let check = async || {
+        let cents: i64 = sqlx::query_scalar("SELECT cents FROM prices").fetch_one(&pool).await?;
+        assert_eq!(cents, 120);
+        Ok(())
+    };
+    explore(&fence, setup, job, check).await?;
     Ok(())
 }

@@ -39,7 +39,7 @@ pub(crate) async fn relay(ctx: &FenceCtx<Sqlite>, broker: &Broker) -> anyhow::Re
 
 /// Sends an event, then deletes its row. A failure between the two causes a second request with
 /// the same key. Returns false if no row is open.
-pub(crate) async fn send_next(ctx: &FenceCtx<Sqlite>, broker: &Broker) -> anyhow::Result<bool> {
+async fn send_next(ctx: &FenceCtx<Sqlite>, broker: &Broker) -> anyhow::Result<bool> {
     let mut read = ctx.read().await?;
     let next: Option<(String, i64)> = sqlx::query_as(NEXT).fetch_optional(read.executor()).await?;
     read.close().await?;

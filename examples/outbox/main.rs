@@ -67,13 +67,6 @@ async fn main() -> anyhow::Result<()> {
     }
 }
 
-/// The relay never ends, so its test runs one pass.
-#[cfg(test)]
-#[fence_runtime::fenced_job(lease = "outbox:relay")]
-async fn one_pass(ctx: &fence_runtime::FenceCtx<sqlx::Sqlite>) -> anyhow::Result<bool> {
-    job::send_next(ctx, &Broker::default()).await
-}
-
 #[cfg(test)]
 #[sqlx::test]
 async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
@@ -87,6 +80,7 @@ async fn the_job_is_fenced(pool: SqlitePool) -> anyhow::Result<()> {
             .await
             .map(drop)?)
     };
-    assert_fenced(&fence, setup, one_pass).await;
+    let broker = Broker::default();
+    assert_fenced(&fence, setup, || job::relay(&broker)).await;
     Ok(())
 }

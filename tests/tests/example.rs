@@ -15,6 +15,11 @@ use tokio::{
     process::Command,
 };
 
+/// It has a test of its own.
+#[cfg(feature = "servers")]
+#[allow(dead_code, reason = "its `main` does not run here")]
+#[path = "../../examples/fenced_pool.rs"]
+mod fenced_pool;
 #[path = "../../examples/tests/examples/support.rs"]
 mod support;
 

@@ -1,4 +1,4 @@
-//! Reads a checksum of each of the service's tables, for `testing::assert_fenced`.
+//! Reads a checksum of each of the service's tables, for the test kit.
 
 use std::{
     collections::BTreeMap,
@@ -18,10 +18,10 @@ const MAX_BYTES: usize = 256 << 20;
 /// The checksums by table.
 pub(crate) type Contents = BTreeMap<TableName, u64>;
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TableName {
     pub(super) schema: String,
-    pub(super) name: String,
+    pub(crate) name: String,
 }
 
 impl TableName {

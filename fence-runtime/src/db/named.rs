@@ -69,11 +69,7 @@ impl Statement {
     /// The statement with its values written in. The comment names it in the server's logs.
     pub(crate) fn inline(self, tables: &Tables, values: &Values) -> String {
         let template = self.template(tables);
-        format!(
-            "/* {} */ {}",
-            template.name,
-            template.fill(|name| tables.dialect.literal(&values[name]))
-        )
+        format!("/* {} */ {}", template.name, template.with_literals(tables, values))
     }
 
     fn parse(self, tables: &Tables) -> Template {
@@ -117,6 +113,10 @@ fn translate(word: &str, tables: &Tables) -> String {
 }
 
 impl Template {
+    pub(crate) fn with_literals(&self, tables: &Tables, values: &Values) -> String {
+        self.fill(|name| tables.dialect.literal(&values[name]))
+    }
+
     pub(crate) fn fill(&self, parameter: impl Fn(&str) -> String) -> String {
         let rest = self.parameters.iter().zip(&self.text[1..]);
         rest.fold(self.text[0].clone(), |sql, (name, text)| sql + &parameter(name) + text)

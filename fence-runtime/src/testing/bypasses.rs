@@ -7,14 +7,13 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt;
 use sqlx::error::BoxDynError;
 use tokio::time::timeout;
 
 use super::{
     explore::caught,
-    subject::{Subject, alive_tasks, await_tasks},
-    trial::{Trial, in_time, revoke},
+    subject::{Ending, Subject, alive_tasks, await_tasks},
+    trial::{SCENARIO_TIMEOUT, Trial, in_time, revoke},
 };
 use crate::{
     base::{
@@ -33,6 +32,8 @@ use crate::{
 
 /// How often the kit checks whether a guard has reached its commit.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How many of its possible faults get a scenario if the job has not ended.
+const FAULTS_OF_AN_ENDLESS_JOB: usize = 50;
 
 const NESTED: &str =
     "The test cannot judge a nested job, whose commits it does not stop. Test each job by itself";
@@ -45,6 +46,8 @@ enum Obstacle {
     FailingCommit,
     /// The same, but from inside a guard's closure, once its own transaction has committed.
     FailingCommitAfterGuard,
+    /// Commits fail, and a loop is told to stop, so that it runs the code that follows it.
+    FailingCommitAtStop,
 }
 
 #[derive(Clone, Copy)]
@@ -70,6 +73,14 @@ impl Scenario {
             Some(Self { earlier_runs, obstacle, point })
         })
     }
+
+    /// The scenario for the last moment at which a loop was between its transactions and reads.
+    fn at_stop(earlier_runs: usize, possible: &[(Fault, Point)]) -> Option<Self> {
+        let &(_, point) = possible.iter().rfind(|(_, point)| {
+            matches!(point, Point::Start | Point::AfterRead(_) | Point::AfterTransaction(_))
+        })?;
+        Some(Self { earlier_runs, obstacle: Obstacle::FailingCommitAtStop, point })
+    }
 }
 
 impl fmt::Display for Scenario {
@@ -79,6 +90,7 @@ impl fmt::Display for Scenario {
         }
         match (self.obstacle, self.point) {
             (Obstacle::Takeover, point) => write!(f, "takeover {point}"),
+            (Obstacle::FailingCommitAtStop, point) => write!(f, "stop {point}"),
             (_, Point::BeforeTransaction(n)) => write!(f, "failed commit of transaction {n}"),
             (_, Point::Commit(n)) => {
                 write!(f, "after the commit in the closure of transaction {n}")
@@ -89,13 +101,14 @@ impl fmt::Display for Scenario {
 }
 
 /// What the job does without a fault.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Undisturbed {
     scenarios: Vec<Scenario>,
     changed: BTreeSet<String>,
     nested: BTreeSet<String>,
+    has_steps: bool,
     commits: bool,
-    error: Option<String>,
+    ending: Ending,
 }
 
 /// A run that is not being polled, and the tables at that moment.
@@ -109,6 +122,8 @@ pub(super) struct Search<'a, J: FencedJob, S, F> {
     conn: Box<dyn Hooked>,
     /// The fencing token of each lease after the last `setup`.
     tokens: BTreeMap<String, i64>,
+    /// The latest scenario had to stop or drop the job.
+    is_endless: bool,
 }
 
 impl<'a, DB: Backend, J, S, F> Search<'a, J, S, F>
@@ -118,29 +133,42 @@ where
     F: FnMut() -> J,
 {
     pub(super) async fn run(subject: Subject<'a, J, S, F>) -> Result<(), String> {
-        let conn = subject.connect().await?;
-        let mut search = Self { subject, conn, tokens: BTreeMap::new() };
+        let conn = subject.watcher.connect().await?;
+        let mut search = Self { subject, conn, tokens: BTreeMap::new(), is_endless: false };
 
         // A table that cannot be compared fails the test before the job runs.
-        in_time(Box::pin(search.contents())).await?;
+        search.contents().await?;
         // A write that `setup` does not undo changes a table only in the very first run.
         let opening =
             Scenario { earlier_runs: 0, obstacle: Obstacle::FailingCommit, point: Point::Start };
-        let opened = in_time(Box::pin(search.test(opening).map(Ok))).await?;
-        search.subject.reopen().await?;
-        let first = in_time(Box::pin(search.run_undisturbed())).await?;
-        let second = in_time(Box::pin(search.run_undisturbed())).await?;
+        let opened = Box::pin(search.test(opening)).await;
         let name = search.subject.name;
+        let opened = opened.map_err(|cause| format!("job `{name}`, {opening}: {cause}"));
+        // Later scenarios would name a point closer to the write, but this job takes long.
+        if search.is_endless {
+            opened.clone()?;
+        }
+        search.subject.reopen().await?;
+        let first = Box::pin(search.run_undisturbed()).await?;
+        let second = match first.ending {
+            Ending::TimedOut => first.clone(),
+            _ => Box::pin(search.run_undisturbed()).await?,
+        };
         for scenario in second.scenarios {
-            let tested = in_time(Box::pin(search.test(scenario))).await;
+            let tested = Box::pin(search.test(scenario)).await;
             tested.map_err(|cause| format!("job `{name}`, {scenario}: {cause}"))?;
             search.subject.reopen().await?;
         }
         search.conn.close().await;
-        if let Some(error) = first.error.or(second.error) {
-            return Err(format!("job `{name}`, without a fault: {error}"));
+        for ending in [first.ending, second.ending] {
+            let error = match ending {
+                Ending::Done => continue,
+                Ending::Failed(error) => error,
+                Ending::TimedOut => search.subject.watcher.not_ended(),
+            };
+            return opened.and(Err(format!("job `{name}`, without a fault: {error}")));
         }
-        opened.map_err(|cause| format!("job `{name}`, {opening}: {cause}"))?;
+        opened?;
         // A nested job may have a new lease in each run.
         if first.nested.len() > second.nested.len()
             && let Some(lease) = first.nested.difference(&second.nested).next()
@@ -151,12 +179,18 @@ where
         }
         // An unfenced write of the first run would change nothing in the scenarios.
         if let Some(table) = first.changed.difference(&second.changed).next() {
+            let fix = if search.subject.watcher.is_endless_writer() {
+                "Undo it in `setup`, and let the loop make it in its first rounds"
+            } else {
+                "Undo it in `setup`"
+            };
             return Err(format!(
                 "job `{name}` changed table {table:?} only in its first run, so that write was not \
-                 tested. Undo it in `setup`"
+                 tested. {fix}"
             ));
         }
-        if !first.commits {
+        // A transaction that matches no row has skipped whatever the job does for each row.
+        if !first.commits || first.changed.is_empty() && !first.has_steps {
             return Err(format!("job `{name}` committed nothing. Give it work in `setup`"));
         }
         Ok(())
@@ -167,15 +201,23 @@ where
         self.set_up().await?;
         let before = self.contents().await?;
         let tasks = alive_tasks();
-        let error = self.subject.run_to_end().await?;
-        let mut found = Undisturbed { error, ..Undisturbed::default() };
+        let ending = self.subject.run_to_end().await?;
+        let mut found = Undisturbed { ending, ..Undisturbed::default() };
         for (earlier_runs, run) in self.subject.runs.iter().enumerate() {
-            found.scenarios.extend(Scenario::all(earlier_runs, &run.possible()));
+            if found.ending == Ending::TimedOut {
+                run.stop(FAULTS_OF_AN_ENDLESS_JOB);
+            }
+            let possible = run.possible();
+            found.scenarios.extend(Scenario::all(earlier_runs, &possible));
+            if run.is_stopped() && found.ending != Ending::TimedOut {
+                found.scenarios.extend(Scenario::at_stop(earlier_runs, &possible));
+            }
             for point in run.guarded_commits() {
                 let obstacle = Obstacle::FailingCommitAfterGuard;
                 found.scenarios.push(Scenario { earlier_runs, obstacle, point });
             }
             found.commits |= run.commits();
+            found.has_steps |= !run.path().started.is_empty();
         }
         await_tasks(tasks).await;
         found.scenarios.order_by_key(|scenario| scenario.obstacle);
@@ -185,22 +227,18 @@ where
         Ok(found)
     }
 
+    /// An unfenced write is reported before a timeout.
     async fn test(&mut self, scenario: Scenario) -> Result<(), String> {
-        self.set_up().await?;
-        for _ in 0..scenario.earlier_runs {
-            drop(self.subject.trial(None).await?.finish().await);
-        }
-        // A run can pause for a crash at any point, and for a takeover only without a lock.
-        let paused = match scenario.obstacle {
-            Obstacle::Takeover => self.pause_at(Fault::Takeover, scenario.point).await?,
-            Obstacle::FailingCommit => self.pause_at(Fault::Crash, scenario.point).await?,
-            Obstacle::FailingCommitAfterGuard => self.pause_in_guard(scenario.point).await?,
-        };
+        let paused = in_time(Box::pin(self.pause_for(scenario))).await?;
         let Some(Paused { mut trial, before }) = paused else { return Ok(()) };
-        let run = trial.injector.run().ok_or("the job has not started")?;
+        let injector = trial.injector.clone();
+        let run = injector.run().ok_or("the job has not started")?;
         let tasks = alive_tasks();
         let fence = self.subject.fence;
         let continued = async move {
+            if scenario.obstacle == Obstacle::FailingCommitAtStop {
+                trial.injector.stop(usize::MAX);
+            }
             if scenario.obstacle != Obstacle::Takeover {
                 trial.injector.fail_commits();
                 if trial.pause().await.is_err() {
@@ -211,10 +249,31 @@ where
             drop(trial.resume(&run).await);
             Ok::<_, String>(())
         };
-        // A job may unwrap the error that the scenario causes.
-        caught("the job", continued).await.unwrap_or(Ok(()))?;
+        let ended = timeout(SCENARIO_TIMEOUT, Box::pin(caught("the job", continued))).await;
+        self.is_endless = ended.is_err() || injector.is_stopped();
         await_tasks(tasks).await;
-        compare(&before, &self.contents().await?, &self.nested_leases().await?)
+        // A job may unwrap the error that the scenario causes.
+        let ended = ended.map(|ended| ended.unwrap_or(Ok(())));
+        if let Ok(Err(error)) = ended {
+            return Err(error);
+        }
+        compare(&before, &self.contents().await?, &self.nested_leases().await?)?;
+        ended.map(drop).map_err(|_| self.subject.watcher.not_ended())
+    }
+
+    async fn pause_for(&mut self, scenario: Scenario) -> Result<Option<Paused<'a, J>>, String> {
+        self.set_up().await?;
+        for _ in 0..scenario.earlier_runs {
+            drop(self.subject.trial(None).await?.finish().await);
+        }
+        // A run can pause for a crash at any point, and for a takeover only without a lock.
+        match scenario.obstacle {
+            Obstacle::Takeover => self.pause_at(Fault::Takeover, scenario.point).await,
+            Obstacle::FailingCommit | Obstacle::FailingCommitAtStop => {
+                self.pause_at(Fault::Crash, scenario.point).await
+            }
+            Obstacle::FailingCommitAfterGuard => self.pause_in_guard(scenario.point).await,
+        }
     }
 
     /// `None`: the point cannot be tested, and the run has ended.
@@ -259,7 +318,7 @@ where
     }
 
     async fn set_up(&mut self) -> Result<(), String> {
-        self.subject.set_up().await?;
+        in_time(Box::pin(self.subject.set_up())).await?;
         self.tokens = self.read_tokens().await?;
         Ok(())
     }
@@ -289,7 +348,8 @@ where
 
     async fn contents_until(&mut self, cutoff: Option<Cutoff>) -> Result<Contents, String> {
         let tables = &self.subject.fence.shared.tables;
-        contents::read(self.conn.conn(), tables, &self.subject.exempt, cutoff).await
+        let exempt = &self.subject.watcher.exempt;
+        in_time(Box::pin(contents::read(self.conn.conn(), tables, exempt, cutoff))).await
     }
 }
 

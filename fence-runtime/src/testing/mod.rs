@@ -2,10 +2,13 @@
 
 mod assert_fenced;
 mod bypasses;
+mod cuts;
 mod explore;
 mod failure;
+mod loops;
 mod occurrence;
 mod pool_writes;
+mod recording;
 mod scenarios;
 mod sql;
 mod stopping;
@@ -16,7 +19,7 @@ mod trial;
 
 pub use self::{
     assert_fenced::{AssertFenced, assert_fenced},
-    explore::{Report, explore, explore_periods},
+    explore::{Explore, Report, explore, explore_periods},
     failure::Failure,
     occurrence::{ForOccurrence, occurrence},
     stopping::{make_due, pause},

@@ -13,6 +13,8 @@ statements! {
 
     DELETE_ATTEMPTS = "DELETE FROM {work} WHERE lease_name = $lease AND work_key = $key";
 
+    DELETE_RUNNING = "DELETE FROM {work} WHERE lease_name = $lease AND state = 'running'";
+
     END_DELAYS = "
         UPDATE {work} SET version = $new_version, backoff = 0, retry_at = {now}
         WHERE lease_name = $lease AND state = 'waiting' AND retry_at > {now}";
@@ -40,4 +42,14 @@ pub(crate) async fn delete_completions(
     // A successor that has given the work up has left its steps.
     fetch(conn, &REOPEN_STEPS.inline(tables, &since.values())).await?;
     fetch(conn, &REOPEN_WORK.inline(tables, &since.values())).await.map(drop)
+}
+
+/// Deletes what the lease's runs from this fencing token on have stored about their work.
+pub(crate) async fn delete_killed_runs(
+    link: &mut Link<'_>,
+    lease: &LeaseName,
+    token: i64,
+) -> sqlx::Result<()> {
+    let values = values!(lease: lease, token: token);
+    link.write(List::of(&[REOPEN_STEPS, REOPEN_WORK, DELETE_RUNNING], &values)).await.map(drop)
 }

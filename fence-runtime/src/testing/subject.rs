@@ -5,21 +5,23 @@ use std::{sync::Arc, time::Duration};
 use sqlx::error::BoxDynError;
 use tokio::{
     runtime::Handle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
     AssertFenced,
-    explore::{MOST_POSTPONEMENTS, latest_occurrence, reopen_work},
+    explore::{latest_occurrence, reopen_work},
+    loops::{Patience, Watcher},
     make_due,
-    trial::{Trial, revoke},
+    trial::{SCENARIO_TIMEOUT, Trial, revoke},
 };
 use crate::{
     base::model::{
         fault::{Fault, Point},
+        lease::{Lease, LeaseName},
         work::Work,
     },
-    db::{Backend, Purpose, connection::hooks::Hooked},
+    db::Backend,
     fence::Fence,
     job::FencedJob,
     lease::{run_error::RunError, state::injector::Injector},
@@ -30,9 +32,18 @@ use crate::{
 const LEAST_TASK_GRACE_PERIOD: Duration = Duration::from_millis(50);
 const LONGEST_TASK_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
+/// How the runs without a fault have ended.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) enum Ending {
+    #[default]
+    Done,
+    Failed(String),
+    TimedOut,
+}
+
 pub(super) struct Subject<'a, J: FencedJob, S, F> {
     pub(super) fence: &'a Fence<J::Db>,
-    pub(super) exempt: Vec<String>,
+    pub(super) watcher: Arc<Watcher>,
     pub(super) name: &'static str,
     pub(super) has_fenced_pool: bool,
     /// The runs since the last [`reopen`](Self::reopen).
@@ -55,7 +66,7 @@ where
     pub(super) async fn new(test: AssertFenced<'a, DB, S, F>) -> Result<Self, String> {
         let mut subject = Self {
             fence: test.fence,
-            exempt: test.exempt,
+            watcher: Watcher::new(&test.fence.shared, test.exempt),
             name: "",
             has_fenced_pool: false,
             runs: Vec::new(),
@@ -72,13 +83,6 @@ where
         Ok(subject)
     }
 
-    /// Opens a connection beside the service's pool, whose connections a paused job may hold.
-    pub(super) async fn connect(&self) -> Result<Box<dyn Hooked>, String> {
-        let connector = &self.fence.shared.connections.connector;
-        let conn = Box::pin(connector.connect(Purpose::Setup, connector.acquire_timeout())).await;
-        conn.map_err(|error| error.to_string())
-    }
-
     /// Runs `setup`, unless no job has run since its last call.
     pub(super) async fn set_up(&mut self) -> Result<(), String> {
         if self.next.is_some() {
@@ -88,8 +92,12 @@ where
     }
 
     /// The job of the next [`trial`](Self::trial).
-    pub(super) fn next_job(&mut self) -> &J {
+    fn next_job(&mut self) -> &J {
         self.next.get_or_insert_with(&mut self.make_job)
+    }
+
+    pub(super) fn next_lease(&mut self) -> Result<LeaseName, String> {
+        self.next_job().lease().lease_name().map_err(|error| error.to_string())
     }
 
     pub(super) async fn trial(
@@ -117,19 +125,25 @@ where
         options.generation = None;
         let trial = Trial::new(fence, options, self.occurrence.clone().unwrap_or(work), job, plan);
         self.runs.push(trial.injector.clone());
-        Ok(trial)
+        let patience = if plan.is_some() { Patience::Brief } else { Patience::Undisturbed };
+        Ok(trial.watched(&self.watcher, patience))
     }
 
-    /// Runs the job without a fault until its work has ended, and returns its error, if any.
-    pub(super) async fn run_to_end(&mut self) -> Result<Option<String>, String> {
-        for _ in 0..=MOST_POSTPONEMENTS {
-            match self.trial(None).await?.finish().await {
-                Err(RunError::Postponed { .. }) => {}
-                Ok(_) | Err(RunError::GivenUp(_)) => return Ok(None),
-                Err(error) => return Ok(Some(format!("{error:#}"))),
+    /// Runs the job without a fault until its work has ended, or the test has stopped its loop.
+    pub(super) async fn run_to_end(&mut self) -> Result<Ending, String> {
+        let attempts = async {
+            while self.watcher.continues(Patience::Undisturbed, self.runs.len())? {
+                let mut trial = self.trial(None).await?;
+                match trial.finish().await {
+                    _ if trial.injector.is_stopped() => break,
+                    Ok(_) | Err(RunError::GivenUp(_)) => break,
+                    Err(RunError::Postponed { .. }) => {}
+                    Err(error) => return Ok(Ending::Failed(format!("{error:#}"))),
+                }
             }
-        }
-        Err(format!("the job postponed its work {MOST_POSTPONEMENTS} times"))
+            Ok(Ending::Done)
+        };
+        timeout(SCENARIO_TIMEOUT, Box::pin(attempts)).await.unwrap_or(Ok(Ending::TimedOut))
     }
 
     /// Deletes what fence has stored about the work, so that the next scenario does it again.

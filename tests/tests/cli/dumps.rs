@@ -2,8 +2,13 @@
 
 use std::process::Command;
 
-use fence_runtime::{Protect, Work};
-use fence_tests::{conformance, jobs::token_of, servers::TestDb};
+use fence_runtime::{Error, Protect, Work, testing::assert_fenced};
+use fence_tests::{
+    conformance,
+    jobs::{job, token_of},
+    servers::TestDb,
+    stepper::Gate,
+};
 
 use crate::{
     support::fence,
@@ -13,6 +18,7 @@ use crate::{
 conformance! { on postgres, mysql, mariadb:
     a_dump_after_the_removal_equals_one_from_before_fence,
     the_manual_loads_a_dump_of_only_the_data,
+    a_dump_with_the_triggers_of_a_killed_test_loads,
 }
 
 fn name<D: TestDb>(db: &D) -> &str {
@@ -99,4 +105,28 @@ async fn the_manual_loads_a_dump_of_only_the_data<D: TestDb>(db: D) {
     assert!(finished.unwrap_err().is_done());
     assert_eq!(service.run(token_of("writer")).await.unwrap(), 2);
     copy.try_sql("INSERT INTO ledger VALUES (9)").await.unwrap_err();
+}
+
+/// Dropping the test leaves what a kill leaves.
+async fn a_dump_with_the_triggers_of_a_killed_test_loads<D: TestDb>(db: D) {
+    db.sql(LEDGER).await;
+    let service = db.fence().await;
+    let gate = Gate::new("the job");
+    let hangs = || {
+        let gate = gate.clone();
+        job("writer", |_| Box::pin(async move { Ok::<_, Error>(gate.stop().await) })).fenced_pool()
+    };
+    tokio::select! {
+        () = assert_fenced(&service, async || Ok(()), hangs) => panic!("the test has ended"),
+        () = gate.reached() => {}
+    }
+    assert!(dump_schema(&db).to_lowercase().contains("trigger"));
+
+    let copy = db.another().await;
+    let (dump, load) = match D::NAME {
+        "postgres" => ("pg_dump", "psql -v ON_ERROR_STOP=1"),
+        _ => ("mysqldump", "mysql"),
+    };
+    shell(&db, &format!("{dump} {} > dump.sql; {load} {} < dump.sql", name(&db), name(&copy)));
+    copy.sql("INSERT INTO ledger VALUES (9)").await;
 }

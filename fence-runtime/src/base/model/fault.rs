@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-/// A moment in a run. Fenced transactions, reads and effects are numbered separately, from 1, in
-/// the order in which the job begins them. A step, a batch and the record of an effect are each a
-/// fenced transaction.
+/// A moment in a run. Fenced transactions, reads, effects and the writes of a fenced pool are
+/// numbered separately, from 1, in the order in which the job begins them. A step, a batch and the
+/// record of an effect are each a fenced transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Point {
@@ -29,6 +29,11 @@ pub enum Point {
     BeforeEffect(u32),
     /// This effect has happened, and is not recorded yet.
     AfterEffect(u32),
+    /// The job has sent this write through its fenced pool, and it has not committed. Only
+    /// `explore` reaches this point and the next.
+    BeforeWrite(u32),
+    /// This write of the fenced pool has committed, and the job has not got the response.
+    AfterWrite(u32),
 }
 
 /// What goes wrong at a [`Point`].
@@ -46,6 +51,8 @@ pub enum Fault {
     /// The effect's closure fails. Before the call, the run continues but cannot complete its work.
     /// After the call, it is like a timeout although the provider has acted.
     FailedEffect,
+    /// The run is dropped at a write of its fenced pool, and that pool's sessions are ended.
+    Cut,
 }
 
 impl fmt::Display for Point {
@@ -61,6 +68,8 @@ impl fmt::Display for Point {
             Self::End => f.write_str("at the end of the job"),
             Self::BeforeEffect(n) => write!(f, "before effect {n}"),
             Self::AfterEffect(n) => write!(f, "after effect {n}"),
+            Self::BeforeWrite(n) => write!(f, "before write {n}"),
+            Self::AfterWrite(n) => write!(f, "after write {n}"),
         }
     }
 }
@@ -73,6 +82,7 @@ impl fmt::Display for Fault {
             Self::LostCommit => "lost COMMIT",
             Self::LostResponse => "lost response",
             Self::FailedEffect => "provider error",
+            Self::Cut => "cut",
         })
     }
 }

@@ -40,6 +40,8 @@ impl Sessions {
             && !self.is_closed.load(SeqCst)
         {
             run.lease.lose(loss);
+            // The loss usually drops this future, and sqlx then has no error to log.
+            tokio::task::yield_now().await;
         }
         let message = "the server has rejected a session of the fenced pool, because this run does \
                        not hold the lease there";

@@ -109,12 +109,31 @@ impl Injectors {
         }
     }
 
+    /// The job checks whether it must stop, or waits for that, until the result is dropped.
+    pub(crate) fn look_for_stop(&self, run: &Run) -> Option<Look> {
+        let injector = self.of(run)?;
+        injector.update(|state| state.open_looks += 1);
+        Some(Look(injector))
+    }
+
     pub(crate) fn of(&self, run: &Run) -> Option<Arc<Injector>> {
         self.runs().get(&run.id.owner).and_then(Weak::upgrade)
     }
 
     fn runs(&self) -> MutexGuard<'_, HashMap<OwnerToken, Weak<Injector>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// See [`Injectors::look_for_stop`].
+pub(crate) struct Look(Arc<Injector>);
+
+impl Drop for Look {
+    fn drop(&mut self) {
+        self.0.update(|state| {
+            state.open_looks -= 1;
+            state.has_looked = true;
+        });
     }
 }
 
@@ -151,6 +170,12 @@ struct State {
     fails_commits: bool,
     /// The commits that the kit can no longer stop, and that have not ended.
     committing: Vec<Point>,
+    has_reached_plan: bool,
+    /// The [`Look`]s that have not ended, and whether one has.
+    open_looks: usize,
+    has_looked: bool,
+    /// See [`Injector::stop`].
+    is_stopped: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -181,8 +206,48 @@ impl Injector {
 
     /// Whether the run has reached the commit of a fenced transaction.
     pub(crate) fn commits(&self) -> bool {
+        self.count_commits() > 0
+    }
+
+    pub(crate) fn count_commits(&self) -> usize {
         let State { possible, guarded_commits, .. } = &*self.0.borrow();
-        !guarded_commits.is_empty() || possible.iter().any(|(_, at)| matches!(at, Point::Commit(_)))
+        let own = possible.iter().filter(|(fault, _)| *fault == Fault::LostCommit);
+        own.count() + guarded_commits.len()
+    }
+
+    pub(crate) fn count_possible(&self) -> usize {
+        self.0.borrow().possible.len()
+    }
+
+    /// Whether the run has yet to reach the point of its fault.
+    pub(crate) fn is_before_fault(&self) -> bool {
+        let state = self.0.borrow();
+        state.plan.is_some() && !state.has_reached_plan
+    }
+
+    /// Whether the job has looked for a stop since the last call, or is waiting for one.
+    pub(crate) fn take_look(&self) -> bool {
+        self.update(|state| std::mem::take(&mut state.has_looked) || state.open_looks > 0)
+    }
+
+    /// Sets `ctx.stopping()`, and keeps only this many of the possible faults. The later ones
+    /// belong to idle rounds of the job's loop.
+    pub(crate) fn stop(&self, possible: usize) {
+        self.update(|state| {
+            state.is_stopped = true;
+            state.possible.truncate(possible);
+            state.guarded_commits.retain(|commit| {
+                let Point::Commit(number) = *commit else { return false };
+                state.possible.contains(&(Fault::Crash, Point::BeforeTransaction(number)))
+            });
+        });
+        if let Some(run) = self.run() {
+            run.lease.note_pause(Some("by the test kit"));
+        }
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.0.borrow().is_stopped
     }
 
     pub(crate) fn guarded_commits(&self) -> Vec<Point> {
@@ -212,14 +277,20 @@ impl Injector {
         self.0.borrow().phase == Phase::Injected
     }
 
-    /// Resolves when the run has paused for its takeover or crash.
-    pub(crate) async fn paused(&self) -> Arc<Run> {
+    /// Resolves when the job has started.
+    pub(crate) async fn started(&self) -> Arc<Run> {
         loop {
-            self.until(|state| state.phase == Phase::Paused && state.run.is_some()).await;
+            self.until(|state| state.run.is_some()).await;
             if let Some(run) = self.run() {
                 return run;
             }
         }
+    }
+
+    /// Resolves when the run has paused for its takeover or crash.
+    pub(crate) async fn paused(&self) -> Arc<Run> {
+        self.until(|state| state.phase == Phase::Paused).await;
+        self.started().await
     }
 
     pub(crate) fn resume(&self) {
@@ -261,7 +332,9 @@ impl Injector {
             if let Point::Commit(_) = point {
                 faults.extend([Fault::LostCommit, Fault::LostResponse]);
             }
-            state.possible.extend(faults.iter().map(|fault| (*fault, point)));
+            if !state.is_stopped {
+                state.possible.extend(faults.iter().map(|fault| (*fault, point)));
+            }
             // `explore` tries this fault apart from the scenarios that it reports.
             if let Point::BeforeEffect(_) | Point::AfterEffect(_) = point {
                 faults.push(Fault::FailedEffect);
@@ -270,12 +343,13 @@ impl Injector {
             let (fault, planned) = state.plan?;
             if state.phase == Phase::Planned && point == planned {
                 state.phase = Phase::Due;
+                state.has_reached_plan = true;
             }
             if state.phase != Phase::Due || !faults.contains(&fault) {
                 return None;
             }
             state.phase = match fault {
-                Fault::Takeover | Fault::Crash => Phase::Paused,
+                Fault::Takeover | Fault::Crash | Fault::Cut => Phase::Paused,
                 Fault::LostCommit | Fault::LostResponse | Fault::FailedEffect => Phase::Injected,
             };
             Some(fault)
@@ -352,7 +426,9 @@ impl Hooks {
     #[cfg(feature = "postgres")]
     pub(crate) fn note_guarded_commit(&self) {
         if let Some(open) = &self.0 {
-            open.injector.update(|state| state.guarded_commits.push(open.inside));
+            open.injector.update(|state| {
+                state.guarded_commits.extend((!state.is_stopped).then_some(open.inside));
+            });
         }
     }
 

@@ -14,6 +14,8 @@ mod cost;
 #[cfg(feature = "servers")]
 mod direct;
 #[cfg(feature = "servers")]
+mod explored;
+#[cfg(feature = "servers")]
 mod failures;
 #[cfg(feature = "servers")]
 mod helpers;

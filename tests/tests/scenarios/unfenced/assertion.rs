@@ -198,6 +198,16 @@ async fn it_passes_correct_jobs<D: TestDb>(db: D) {
 async fn it_fails_if_it_cannot_test<D: TestDb>(db: D) {
     let app = App::new(db).await;
     app.expect("committed nothing", |_, _| Box::pin(async { Ok(()) })).await;
+    app.expect("committed nothing", |ctx, pool| {
+        Box::pin(async move {
+            let due = ctx.transaction(async |tx| {
+                let none_is_due = "UPDATE entries SET n = 6 WHERE n = 4";
+                Ok::<_, Error>(on::<D>(tx.executor(), none_is_due).await.unwrap().rows)
+            });
+            if due.await? > 0 { bypass::<D>(pool, INSERT).await } else { Ok(()) }
+        })
+    })
+    .await;
     app.expect("without a fault", |ctx, _| Box::pin(step::<D>(ctx, ""))).await;
     app.db.sql("CREATE TABLE holds (n integer); INSERT INTO holds VALUES (1)").await;
     app.expect("holds\" only in its first run", |ctx, pool| {

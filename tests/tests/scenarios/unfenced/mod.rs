@@ -1,6 +1,7 @@
 //! What stops or finds a job's write that bypasses its context.
 
 mod assertion;
+mod loops;
 #[cfg(feature = "servers")]
 mod pool;
 mod raw_commit;

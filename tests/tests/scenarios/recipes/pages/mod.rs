@@ -5,6 +5,8 @@
 #[cfg(feature = "servers")]
 mod calls;
 #[cfg(feature = "servers")]
+mod collector;
+#[cfg(feature = "servers")]
 mod fenced_pool;
 mod first_job;
 #[cfg(feature = "servers")]

@@ -36,7 +36,7 @@ fn the_tested_code_is_the_printed_text() {
 
 // The existing job
 
-/// Reports this stock for the products `a` and `b`.
+/// Reports this stock for the products `a`, `b` and `c`.
 #[derive(Clone)]
 struct Warehouse(i64);
 
@@ -46,7 +46,7 @@ impl Warehouse {
     }
 
     fn stock(&self) -> impl Future<Output = Result<Vec<(String, i64)>>> {
-        std::future::ready(Ok(Vec::from(["a", "b"].map(|sku| (sku.to_owned(), self.0)))))
+        std::future::ready(Ok(Vec::from(["a", "b", "c"].map(|sku| (sku.to_owned(), self.0)))))
     }
 }
 
@@ -69,9 +69,8 @@ const STOCK: &str = "SELECT string_agg(sku || stock, ' ' ORDER BY sku) FROM prod
 async fn postgres_the_test_of_the_port_passes() {
     let db = postgres().await;
     db.sql("CREATE TABLE products (sku text PRIMARY KEY, stock bigint)").await;
-    the_sync_is_fenced(db.pool().clone()).await;
-    // The last run followed a takeover.
-    assert_eq!(db.text(STOCK).await.unwrap(), "a0 b0 c0");
+    the_sync_is_fenced(db.url()).await;
+    assert_eq!(db.text(STOCK).await.unwrap(), "a7 b7 c7");
 }
 
 /// The stale run has written `a`, and waits for a handler's lock on `b`. Its lease then expires.

@@ -20,6 +20,7 @@ conformance! { on postgres, mysql, mariadb:
     a_script_is_found,
     sea_orms_hook_runs_only_once,
     a_job_without_a_write_fails,
+    an_ignored_insert_is_found_or_listed,
 }
 
 async fn a_repository_has_the_services_pool<D: TestDb>(db: D) {
@@ -211,4 +212,23 @@ async fn a_job_without_a_write_fails<D: TestDb>(db: D) {
     });
     let failure = failure.await.unwrap();
     assert!(failure.contains("committed nothing. Give it work in `setup`"), "{failure}");
+}
+
+/// MySQL and MariaDB run no AFTER trigger for it.
+async fn an_ignored_insert_is_found_or_listed<D: TestDb>(db: D) {
+    let app = App::new(&db).await;
+    db.sql("CREATE TABLE seen (n integer PRIMARY KEY); INSERT INTO seen VALUES (1)").await;
+    let failure = app.test(|ctx, service| {
+        Box::pin(async move {
+            let insert = match D::NAME {
+                "postgres" => "INSERT INTO seen VALUES (1) ON CONFLICT DO NOTHING",
+                _ => "INSERT IGNORE INTO seen VALUES (1)",
+            };
+            through::<D>(&service, insert).await?;
+            writes_through_the_pool::<D>(ctx, service).await
+        })
+    });
+    assert_eq!(failure.await.is_some(), D::NAME == "postgres");
+    let page = include_str!("../../../../../fence-runtime/docs/api/testing.md");
+    assert!(page.contains("`INSERT IGNORE` of an existing row"));
 }

@@ -1,10 +1,8 @@
 //! The test's triggers: on which tables they are, and that they never outlive the test in effect.
 
-use std::process::Stdio;
-
-use fence_runtime::{Backend, Protect};
+use fence_runtime::Protect;
 use fence_tests::{
-    app::{eventually, on},
+    app::on,
     stepper::Gate,
     users::{drop_user, login, new_user},
 };
@@ -18,7 +16,6 @@ conformance! { on postgres, mysql, mariadb:
     a_table_that_setup_replaces_gets_a_trigger,
     a_table_that_the_job_creates_is_tested,
     a_large_table_needs_no_exemption,
-    the_next_test_removes_the_triggers_of_a_killed_one,
     a_blocked_table_fails_the_test,
     a_blocked_removal_is_reported_and_spares_no_other_table,
     a_missing_privilege_fails_the_test,
@@ -31,6 +28,8 @@ mod postgres_only {
     conformance! { on postgres:
         partitions_schemas_and_truncate_are_seen,
         the_writers_role_and_settings_do_not_matter,
+        a_table_that_rejects_the_alter_is_tested,
+        the_last_value_of_a_sequence_stays_the_same,
     }
 }
 
@@ -118,7 +117,7 @@ async fn the_services_triggers_and_protections_keep_working<D: TestDb>(db: D) {
         })
     })
     .await;
-    assert_eq!(db.int("SELECT count(*) FROM audit, ledger").await, 1);
+    assert_eq!(db.int("SELECT count(*) FROM audit, ledger").await, 4);
 }
 
 async fn odd_names_get_a_trigger<D: TestDb>(db: D) {
@@ -178,53 +177,6 @@ async fn a_large_table_needs_no_exemption<D: TestDb>(db: D) {
     db.sql(format!("INSERT INTO audit VALUES {}", ["(1)"; 50].join(", "))).await;
     db.sql("CREATE TABLE events AS SELECT a.n FROM audit a, audit b, audit c").await;
     app.passes(writes_through_the_pool::<D>).await;
-}
-
-async fn the_next_test_removes_the_triggers_of_a_killed_one<D: TestDb>(db: D) {
-    let app = App::new(&db).await;
-    let before = objects(&db).await;
-    let mut test = process("unfenced::pool::database::hanging_test", db.url());
-    let mut test = test.stdout(Stdio::null()).spawn().unwrap();
-    let records = async || db.int("SELECT count(*) FROM fenced_job_test_writes").await;
-    eventually("the job has written", async || db.int(COUNT).await == 1).await;
-    assert_eq!(records().await, 1);
-    test.kill().await.unwrap();
-
-    let records_nothing = async || {
-        let earlier = records().await;
-        db.sql(AUDIT).await;
-        records().await == earlier
-    };
-    eventually("the server has noticed the kill", records_nothing).await;
-    // A user may drop the table, and overlook the triggers.
-    db.sql("DROP TABLE fenced_job_test_writes").await;
-    db.sql(AUDIT).await;
-    assert_fenced(&app.fence, async || Ok(()), || app.job(writes_through_the_pool::<D>)).await;
-    assert_eq!(objects(&db).await, before);
-}
-
-#[tokio::test]
-#[ignore = "runs as a child process"]
-async fn hanging_test() {
-    async fn hang<D: TestDb<Db: Backend>>(fence: Fence<D::Db>) {
-        let hangs = || -> TestJob<D> {
-            job(LEASE, |ctx| {
-                Box::pin(async {
-                    through::<D>(&ctx.fenced_pool().await?, INSERT).await?;
-                    std::future::pending().await
-                })
-            })
-        };
-        assert_fenced(&fence, async || Ok(()), || hangs().fenced_pool()).await;
-    }
-    let url = database_of_this_process();
-    if url.starts_with("postgres") {
-        let pool = sqlx::PgPool::connect_lazy(&url).unwrap();
-        hang::<PostgresDb>(fence_tests::builder(pool).build().await.unwrap()).await;
-    } else {
-        let pool = sqlx::MySqlPool::connect_lazy(&url).unwrap();
-        hang::<InnoDb>(fence_tests::builder(pool).build().await.unwrap()).await;
-    }
 }
 
 /// On PostgreSQL, a reader would not block a trigger's creation, but would block its removal.
@@ -349,17 +301,74 @@ async fn the_writers_role_and_settings_do_not_matter(db: PostgresDb) {
     drop_user(&db, &user).await;
 }
 
-async fn insert_ids_and_row_counts_stay_the_same(db: InnoDb) {
+/// The event trigger rejects it as TimescaleDB does for a hypertable.
+async fn a_table_that_rejects_the_alter_is_tested(db: PostgresDb) {
     let app = App::new(&db).await;
-    db.sql("CREATE TABLE orders (id int AUTO_INCREMENT PRIMARY KEY) AUTO_INCREMENT = 70").await;
+    db.sql(
+        "CREATE TABLE chunk () INHERITS (audit);
+         CREATE FUNCTION reject() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN
+            RAISE feature_not_supported; END';
+         CREATE EVENT TRIGGER hypertable ON ddl_command_start WHEN TAG IN ('ALTER TABLE')
+            EXECUTE FUNCTION reject()",
+    )
+    .await;
+    app.passes(writes_through_the_pool::<PostgresDb>).await;
+    app.fails(forgets_a_repository::<PostgresDb>).await;
+}
+
+async fn the_last_value_of_a_sequence_stays_the_same(db: PostgresDb) {
+    let app = App::new(&db).await;
+    db.sql("CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY (START 70))").await;
     app.passes(|ctx, _| {
         Box::pin(async {
-            let pool = ctx.fenced_pool().await?;
-            let done = sqlx::query("INSERT INTO orders VALUES (), ()").execute(&pool).await?;
-            assert_eq!((done.last_insert_id(), done.rows_affected()), (70, 2));
-            assert_eq!(sqlx::query(INSERT).execute(&pool).await?.last_insert_id(), 0);
+            let mut conn = ctx.fenced_pool().await?.acquire().await?;
+            let insert = sqlx::query_scalar("INSERT INTO orders DEFAULT VALUES RETURNING id");
+            let id: i64 = insert.fetch_one(&mut *conn).await?;
+            let last: i64 = sqlx::query_scalar("SELECT lastval()").fetch_one(&mut *conn).await?;
+            assert_eq!(last, id);
             Ok(())
         })
     })
     .await;
+}
+
+/// The triggers insert into a table with AUTO_INCREMENT. Any trigger hides `LAST_INSERT_ID(expr)`
+/// in the response to an UPDATE, which the manual lists.
+async fn insert_ids_and_row_counts_stay_the_same(db: InnoDb) {
+    async fn results(pool: &sqlx::MySqlPool) -> sqlx::Result<Vec<[u64; 3]>> {
+        let mut conn = pool.acquire().await?;
+        let mut results = Vec::new();
+        for statement in [
+            "TRUNCATE orders",
+            "INSERT INTO orders VALUES (), ()",
+            INSERT,
+            "INSERT INTO orders VALUES (70, 0)",
+            "INSERT INTO orders (n) SELECT 1 UNION SELECT 2",
+            "UPDATE orders SET n = 5",
+            "INSERT INTO orders VALUES (70, 0) ON DUPLICATE KEY UPDATE n = 9",
+            "INSERT INTO orders VALUES (2, 0) ON DUPLICATE KEY UPDATE n = LAST_INSERT_ID(id)",
+            "INSERT INTO orders (n) VALUES (LAST_INSERT_ID()), (LAST_INSERT_ID())",
+            "DELETE FROM orders WHERE n = 2",
+        ] {
+            let done = sqlx::query(statement).execute(&mut *conn).await?;
+            let last = sqlx::query_scalar("SELECT LAST_INSERT_ID()").fetch_one(&mut *conn).await?;
+            results.push([done.last_insert_id(), done.rows_affected(), last]);
+        }
+        // The first has the ID of whatever the session has inserted before.
+        Ok(results.split_off(1))
+    }
+
+    let app = App::new(&db).await;
+    db.sql("CREATE TABLE orders (id int AUTO_INCREMENT PRIMARY KEY, n int)").await;
+    let expected = results(db.pool()).await.unwrap();
+    let port = || -> TestJob<InnoDb> {
+        let expected = expected.clone();
+        job(LEASE, |ctx| {
+            Box::pin(async move {
+                assert_eq!(results(&ctx.fenced_pool().await?).await?, expected);
+                Ok(())
+            })
+        })
+    };
+    assert_fenced(&app.fence, async || Ok(()), || port().fenced_pool()).await;
 }

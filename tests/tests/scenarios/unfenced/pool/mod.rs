@@ -1,8 +1,12 @@
-//! `assert_fenced` for a job with `fenced_pool = true`. `tests/drivers` has the ports to other
-//! drivers' pools.
+//! `assert_fenced` and `explore` for a job with `fenced_pool = true`. `tests/drivers` has the ports
+//! to other drivers' pools.
 
 mod bypasses;
+mod cuts;
 mod database;
+mod killed;
+mod loops;
+mod repetition;
 mod sound;
 
 use std::{panic::AssertUnwindSafe, time::Duration};

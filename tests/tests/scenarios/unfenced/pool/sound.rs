@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::SeqCst},
 };
 
+use fence_runtime::testing::explore;
 use fence_tests::{app::on, stepper::Gate};
 
 use super::*;
@@ -18,6 +19,8 @@ conformance! { on postgres, mysql, mariadb:
     a_job_may_postpone_its_work,
     an_exempt_table_is_ignored,
     tests_in_two_databases_do_not_meet,
+    a_passing_test_logs_no_error,
+    a_write_to_another_database_is_not_seen,
 }
 
 async fn the_pool_passes_in_tasks_and_on_a_detached_connection<D: TestDb>(db: D) {
@@ -66,11 +69,11 @@ async fn the_pool_passes_beside_transactions_and_steps<D: TestDb>(db: D) {
     };
     let once = || app.job(port).work(Work::once("import"));
     assert_fenced(&app.fence, async || Ok(()), once).await;
-    assert_eq!(db.int("SELECT count(*) FROM audit").await, 3);
+    assert_eq!(db.int("SELECT count(*) FROM audit").await, 6);
 
     // The test has reset the work and its steps.
     app.fence.run(once()).await.unwrap();
-    assert_eq!(db.int("SELECT count(*) FROM audit").await, 6);
+    assert_eq!(db.int("SELECT count(*) FROM audit").await, 9);
 }
 
 async fn a_write_that_does_not_commit_is_ignored<D: TestDb>(db: D) {
@@ -152,4 +155,39 @@ async fn tests_in_two_databases_do_not_meet<D: TestDb>(db: D) {
         gate.open();
     };
     tokio::join!(assert_fenced(&app.fence, async || Ok(()), waits).into_future(), meanwhile);
+}
+
+async fn a_passing_test_logs_no_error<D: TestDb>(db: D) {
+    use tracing::instrument::WithSubscriber;
+
+    let app = App::new(&db).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let errors = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR);
+    let errors = errors.with_writer(Arc::new(file.reopen().unwrap())).finish();
+    let job = || app.job(writes_through_the_pool::<D>);
+    let tests = async {
+        assert_fenced(&app.fence, async || Ok(()), job).await;
+        explore(&app.fence, async || Ok(()), job, async || Ok(())).await.unwrap();
+    };
+    tests.with_subscriber(errors).await;
+    assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "");
+}
+
+/// The test installs nothing there, so the manual must warn of it.
+async fn a_write_to_another_database_is_not_seen<D: TestDb>(db: D) {
+    let app = App::new(&db).await;
+    let other = db.another().await;
+    other.sql("CREATE TABLE audit (n integer)").await;
+    let before = objects(&other).await;
+    let setup = async || {
+        assert_eq!(objects(&other).await, before);
+        Ok(())
+    };
+    let port = || -> TestJob<D> {
+        let in_a_static = other.pool().clone();
+        job(LEASE, |ctx| forgets_a_repository::<D>(ctx, in_a_static)).fenced_pool()
+    };
+    assert_fenced(&app.fence, setup, port).await;
+    let page = include_str!("../../../../../fence-runtime/docs/service.md");
+    assert!(page.contains("Give every pool the test's URL"));
 }

@@ -42,7 +42,8 @@ async fn serve(pool: PgPool, warehouse: Warehouse, config: Config) -> Result<()>
     Ok(())
 }
 
-async fn the_sync_is_fenced(pool: PgPool) {
+async fn the_sync_is_fenced(database_url: &str) {
+    let pool = PgPool::connect(database_url).await.unwrap();
     let fence = Fence::builder(pool.clone()).migrate().build().await.unwrap();
     // Give the job several rows for each of its writes, so that it also reuses a connection.
     let setup = async || {
@@ -53,6 +54,13 @@ async fn the_sync_is_fenced(pool: PgPool) {
     };
     let job = || sync(Warehouse::with_stock(["a", "b", "c"], 7), Duration::from_secs(60));
     fence_runtime::testing::assert_fenced(&fence, setup, job).await;
+
+    let check = async || {
+        let stale = query("SELECT sku FROM products WHERE stock <> 7").fetch_all(&pool).await?;
+        assert!(stale.is_empty());
+        Ok(())
+    };
+    fence_runtime::testing::explore(&fence, setup, job, check).await.unwrap();
 }
 
 use sqlx::{PgExecutor, query_scalar};

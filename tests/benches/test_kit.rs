@@ -1,12 +1,12 @@
-//! How long does a passing `assert_fenced` take for a job with a fenced pool?
+//! How long do a passing `assert_fenced` and `explore` take for a job with a fenced pool?
 //!
-//! `cargo bench -p fence-tests --features servers --profile test --bench assert_fenced`
+//! `cargo bench -p fence-tests --features servers --profile test --bench test_kit`
 
 mod runner;
 
 use std::time::Instant;
 
-use fence_runtime::testing::assert_fenced;
+use fence_runtime::testing::{assert_fenced, explore};
 use fence_tests::{
     jobs::job,
     pool_owner::through,
@@ -15,7 +15,8 @@ use fence_tests::{
 use runner::sorted;
 use sqlx::pool::PoolOptions;
 
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 3;
+const WRITES: usize = 10;
 
 fn main() {
     runner::main(async {
@@ -41,14 +42,19 @@ async fn measure<D: TestDb>(db: D) {
         for port in [Port::FencedPool, Port::AttachSql] {
             let mut times = Vec::new();
             for _ in 0..ROUNDS {
-                times.push(time_test(&db, port).await);
+                times.push(time_tests(&db, port).await);
             }
-            println!("  {tables} tables, {port:?}: {:.2} s", sorted(times.into_iter())[ROUNDS / 2]);
+            let [asserted, explored] =
+                [0, 1].map(|test| sorted(times.iter().map(|it| it[test]))[ROUNDS / 2]);
+            println!(
+                "  {tables} tables, {port:?}: assert_fenced {asserted:.1}, explore {explored:.1} s"
+            );
         }
     }
 }
 
-async fn time_test<D: TestDb>(db: &D, port: Port) -> f64 {
+/// The seconds of `assert_fenced` and of `explore`.
+async fn time_tests<D: TestDb>(db: &D, port: Port) -> [f64; 2] {
     let import = || {
         let options = db.options("own pool");
         let import = job("import", move |ctx| {
@@ -65,7 +71,9 @@ async fn time_test<D: TestDb>(db: &D, port: Port) -> f64 {
                     Port::FencedPool => ctx.fenced_pool().await?,
                     Port::AttachSql => own.connect_lazy_with(options),
                 };
-                through::<D>(&pool, "INSERT INTO items_0 VALUES (1)").await?;
+                for _ in 0..WRITES {
+                    through::<D>(&pool, "INSERT INTO items_0 VALUES (1)").await?;
+                }
                 pool.close().await;
                 anyhow::Ok(())
             })
@@ -76,5 +84,10 @@ async fn time_test<D: TestDb>(db: &D, port: Port) -> f64 {
     let fence = db.fence().await;
     let started = Instant::now();
     assert_fenced(&fence, async || Ok(()), import).await;
-    started.elapsed().as_secs_f64()
+    let asserted = started.elapsed();
+
+    let fence = db.fence().await;
+    let started = Instant::now();
+    explore(&fence, async || Ok(()), import, async || Ok(())).await.expect("a pass");
+    [asserted.as_secs_f64(), started.elapsed().as_secs_f64()]
 }

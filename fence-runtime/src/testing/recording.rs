@@ -1,0 +1,60 @@
+//! The start and the end of a test with triggers. `assert_fenced` and `explore` share them.
+
+use std::time::Duration;
+
+use super::{
+    loops::Watcher,
+    sql::{delete_killed_runs, end_delays},
+};
+use crate::{
+    base::{limits::DEFAULT_RESPONSE_TIMEOUT, model::lease::LeaseName},
+    db::{Backend, recorder::Recorder},
+    fence::Fence,
+    lease::fenced_pool,
+};
+
+/// Excludes other such tests, and undoes what a killed one has left in fence's tables.
+pub(super) async fn open<DB: Backend>(
+    fence: &Fence<DB>,
+    watcher: &Watcher,
+    lease: &LeaseName,
+) -> Result<Recorder, String> {
+    let shared = &fence.shared;
+    fenced_pool::supported(shared).map_err(|error| error.to_string())?;
+    let mut recorder = Recorder::new(watcher.connect().await?, shared.tables.clone()).await?;
+    if let Some((lease, token)) = recorder.killed_run().await {
+        let failed = "the work of a killed test could not be reset";
+        let reset = shared.run_query(failed, (lease.clone(), token), |link, (lease, token)| {
+            Box::pin(async move {
+                delete_killed_runs(link, lease, *token).await?;
+                end_delays(link, lease).await
+            })
+        });
+        reset.await.map_err(|error| error.to_string())?;
+        free(fence, &lease, Duration::ZERO).await;
+    }
+    // A killed test holds its lease for an hour, also if a user has dropped its records.
+    free(fence, lease, Duration::ZERO).await;
+    Ok(recorder)
+}
+
+/// Removes the triggers. The error is the test's own, followed by that of the removal.
+pub(super) async fn close<DB: Backend>(
+    fence: &Fence<DB>,
+    recorder: Recorder,
+    failure: Option<String>,
+) -> Option<String> {
+    // A session of the job's pool may still lock a table.
+    if let Some(lease) = recorder.lease() {
+        free(fence, lease, DEFAULT_RESPONSE_TIMEOUT).await;
+    }
+    match (failure, recorder.close().await) {
+        (Some(failure), Err(left)) => Some(format!("{failure}. Afterwards, {left}")),
+        (failure, removed) => failure.or(removed.err()),
+    }
+}
+
+/// A new lease cannot be revoked. If a lease stays held, the next step of the test reports it.
+async fn free<DB: Backend>(fence: &Fence<DB>, lease: &LeaseName, wait: Duration) {
+    let _ = Box::pin(fence.admin().revoke(lease, wait, "a test")).await;
+}
