@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::{
     explore::caught,
     subject::{Ending, Subject, alive_tasks, await_tasks},
-    trial::{SCENARIO_TIMEOUT, Trial, in_time, revoke},
+    trial::{SCENARIO_TIMEOUT, Trial, free, in_time, revoke},
 };
 use crate::{
     base::{
@@ -28,6 +28,7 @@ use crate::{
         leases,
     },
     job::FencedJob,
+    lease::state::injector::Part,
 };
 
 /// How often the kit checks whether a guard has reached its commit.
@@ -46,21 +47,24 @@ enum Obstacle {
     FailingCommit,
     /// The same, but from inside a guard's closure, once its own transaction has committed.
     FailingCommitAfterGuard,
-    /// Commits fail, and a loop is told to stop, so that it runs the code that follows it.
-    FailingCommitAtStop,
 }
 
 #[derive(Clone, Copy)]
 struct Scenario {
     /// How many undisturbed runs postpone the work first.
     earlier_runs: usize,
+    part: Part,
     obstacle: Obstacle,
     point: Point,
 }
 
 impl Scenario {
     /// Later points come first, so that a failure names the last point before the write.
-    fn all(earlier_runs: usize, possible: &[(Fault, Point)]) -> impl Iterator<Item = Self> {
+    fn all(
+        earlier_runs: usize,
+        part: Part,
+        possible: &[(Fault, Point)],
+    ) -> impl Iterator<Item = Self> {
         possible.iter().rev().filter_map(move |&(fault, point)| {
             let obstacle = match (fault, point) {
                 (Fault::Takeover, _) => Obstacle::Takeover,
@@ -70,16 +74,8 @@ impl Scenario {
                 ) => Obstacle::FailingCommit,
                 _ => return None,
             };
-            Some(Self { earlier_runs, obstacle, point })
+            Some(Self { earlier_runs, part, obstacle, point })
         })
-    }
-
-    /// The scenario for the last moment at which a loop was between its transactions and reads.
-    fn at_stop(earlier_runs: usize, possible: &[(Fault, Point)]) -> Option<Self> {
-        let &(_, point) = possible.iter().rfind(|(_, point)| {
-            matches!(point, Point::Start | Point::AfterRead(_) | Point::AfterTransaction(_))
-        })?;
-        Some(Self { earlier_runs, obstacle: Obstacle::FailingCommitAtStop, point })
     }
 }
 
@@ -88,9 +84,11 @@ impl fmt::Display for Scenario {
         if self.earlier_runs > 0 {
             write!(f, "run {}, ", self.earlier_runs + 1)?;
         }
+        if self.part == Part::AfterStop {
+            f.write_str("counted from the stop of its loop, ")?;
+        }
         match (self.obstacle, self.point) {
             (Obstacle::Takeover, point) => write!(f, "takeover {point}"),
-            (Obstacle::FailingCommitAtStop, point) => write!(f, "stop {point}"),
             (_, Point::BeforeTransaction(n)) => write!(f, "failed commit of transaction {n}"),
             (_, Point::Commit(n)) => {
                 write!(f, "after the commit in the closure of transaction {n}")
@@ -132,15 +130,20 @@ where
     S: AsyncFnMut() -> Result<(), BoxDynError>,
     F: FnMut() -> J,
 {
-    pub(super) async fn run(subject: Subject<'a, J, S, F>) -> Result<(), String> {
+    pub(super) async fn run(mut subject: Subject<'a, J, S, F>) -> Result<(), String> {
+        free(subject.fence, &subject.next_lease()?, Duration::ZERO).await;
         let conn = subject.watcher.connect().await?;
         let mut search = Self { subject, conn, tokens: BTreeMap::new(), is_endless: false };
 
         // A table that cannot be compared fails the test before the job runs.
         search.contents().await?;
         // A write that `setup` does not undo changes a table only in the very first run.
-        let opening =
-            Scenario { earlier_runs: 0, obstacle: Obstacle::FailingCommit, point: Point::Start };
+        let opening = Scenario {
+            earlier_runs: 0,
+            part: Part::BeforeStop,
+            obstacle: Obstacle::FailingCommit,
+            point: Point::Start,
+        };
         let opened = Box::pin(search.test(opening)).await;
         let name = search.subject.name;
         let opened = opened.map_err(|cause| format!("job `{name}`, {opening}: {cause}"));
@@ -207,14 +210,13 @@ where
             if found.ending == Ending::TimedOut {
                 run.stop(FAULTS_OF_AN_ENDLESS_JOB);
             }
-            let possible = run.possible();
-            found.scenarios.extend(Scenario::all(earlier_runs, &possible));
-            if run.is_stopped() && found.ending != Ending::TimedOut {
-                found.scenarios.extend(Scenario::at_stop(earlier_runs, &possible));
-            }
+            found.scenarios.extend(Scenario::all(earlier_runs, Part::BeforeStop, &run.possible()));
+            let after_stop = run.possible_after_stop();
+            found.scenarios.extend(Scenario::all(earlier_runs, Part::AfterStop, &after_stop));
             for point in run.guarded_commits() {
                 let obstacle = Obstacle::FailingCommitAfterGuard;
-                found.scenarios.push(Scenario { earlier_runs, obstacle, point });
+                let part = Part::BeforeStop;
+                found.scenarios.push(Scenario { earlier_runs, part, obstacle, point });
             }
             found.commits |= run.commits();
             found.has_steps |= !run.path().started.is_empty();
@@ -236,9 +238,6 @@ where
         let tasks = alive_tasks();
         let fence = self.subject.fence;
         let continued = async move {
-            if scenario.obstacle == Obstacle::FailingCommitAtStop {
-                trial.injector.stop(usize::MAX);
-            }
             if scenario.obstacle != Obstacle::Takeover {
                 trial.injector.fail_commits();
                 if trial.pause().await.is_err() {
@@ -268,10 +267,8 @@ where
         }
         // A run can pause for a crash at any point, and for a takeover only without a lock.
         match scenario.obstacle {
-            Obstacle::Takeover => self.pause_at(Fault::Takeover, scenario.point).await,
-            Obstacle::FailingCommit | Obstacle::FailingCommitAtStop => {
-                self.pause_at(Fault::Crash, scenario.point).await
-            }
+            Obstacle::Takeover => self.pause_at(Fault::Takeover, scenario).await,
+            Obstacle::FailingCommit => self.pause_at(Fault::Crash, scenario).await,
             Obstacle::FailingCommitAfterGuard => self.pause_in_guard(scenario.point).await,
         }
     }
@@ -280,12 +277,16 @@ where
     async fn pause_at(
         &mut self,
         fault: Fault,
-        point: Point,
+        scenario: Scenario,
     ) -> Result<Option<Paused<'a, J>>, String> {
-        let mut trial = self.subject.trial(Some((fault, point))).await?;
-        trial.pause().await.map_err(|cause| {
+        let mut trial = self.subject.trial(Some((fault, scenario.point))).await?;
+        trial.injector.plan_in(scenario.part);
+        let reached = trial.reach().await.map_err(|cause| {
             format!("{cause}. Make `setup` restore everything that decides what the job does")
         })?;
+        if reached.is_none() {
+            return Ok(None);
+        }
         // A concurrent commit of the job would look like an unfenced write.
         if trial.injector.is_committing() {
             trial.injector.resume();

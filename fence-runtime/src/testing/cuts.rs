@@ -56,7 +56,8 @@ impl Cuts {
     pub(super) fn scenarios(&self) -> impl Iterator<Item = (Fault, Point)> {
         let before = self.chosen.iter().copied().map(Point::BeforeWrite);
         let after = self.chosen.iter().copied().map(Point::AfterWrite);
-        before.chain(after).map(|point| (Fault::Cut, point))
+        let cuts = before.chain(after.clone()).map(|point| (Fault::Cut, point));
+        cuts.chain(after.map(|point| (Fault::Takeover, point)))
     }
 
     /// The recorder's number of the write at this point.
@@ -105,11 +106,12 @@ pub(super) async fn until_held<'a, J: FencedJob + 'a>(
 /// Lets the write that is held up commit, but keeps the response from the job.
 ///
 /// In a transaction, the job must continue until it has sent its COMMIT. So it is polled each time
-/// that a response has woken it, unless the write is committed by then.
+/// that a response has woken it, unless the write is committed by then. Returns whether the job
+/// has ended meanwhile.
 pub(super) async fn until_committed<'a, J: FencedJob + 'a>(
     trial: &mut Trial<'a, J>,
     recorder: &mut Recorder,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let woken = Arc::new(Woken(Notify::new()));
     let waker = Waker::from(woken.clone());
     let mut ends_at_poll = || trial.poll(&mut Context::from_waker(&waker)).is_ready();
@@ -117,9 +119,12 @@ pub(super) async fn until_committed<'a, J: FencedJob + 'a>(
     recorder.release().await?;
     while !has_ended {
         let is_woken = timeout(POLL_INTERVAL, woken.0.notified()).await.is_ok();
-        has_ended = recorder.is_committed().await? || is_woken && ends_at_poll();
+        if recorder.is_committed().await? {
+            break;
+        }
+        has_ended = is_woken && ends_at_poll();
     }
-    Ok(())
+    Ok(has_ended)
 }
 
 struct Woken(Notify);

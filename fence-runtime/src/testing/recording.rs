@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{
     loops::Watcher,
     sql::{delete_killed_runs, end_delays},
+    trial::free,
 };
 use crate::{
     base::{limits::DEFAULT_RESPONSE_TIMEOUT, model::lease::LeaseName},
@@ -33,7 +34,7 @@ pub(super) async fn open<DB: Backend>(
         reset.await.map_err(|error| error.to_string())?;
         free(fence, &lease, Duration::ZERO).await;
     }
-    // A killed test holds its lease for an hour, also if a user has dropped its records.
+    // A user may have dropped the records of that test.
     free(fence, lease, Duration::ZERO).await;
     Ok(recorder)
 }
@@ -52,9 +53,4 @@ pub(super) async fn close<DB: Backend>(
         (Some(failure), Err(left)) => Some(format!("{failure}. Afterwards, {left}")),
         (failure, removed) => failure.or(removed.err()),
     }
-}
-
-/// A new lease cannot be revoked. If a lease stays held, the next step of the test reports it.
-async fn free<DB: Backend>(fence: &Fence<DB>, lease: &LeaseName, wait: Duration) {
-    let _ = Box::pin(fence.admin().revoke(lease, wait, "a test")).await;
 }

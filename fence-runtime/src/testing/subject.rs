@@ -11,7 +11,7 @@ use tokio::{
 use super::{
     AssertFenced,
     explore::{latest_occurrence, reopen_work},
-    loops::{Patience, Watcher},
+    loops::{Patience, Watcher, hint},
     make_due,
     trial::{SCENARIO_TIMEOUT, Trial, revoke},
 };
@@ -135,10 +135,12 @@ where
             while self.watcher.continues(Patience::Undisturbed, self.runs.len())? {
                 let mut trial = self.trial(None).await?;
                 match trial.finish().await {
-                    _ if trial.injector.is_stopped() => break,
                     Ok(_) | Err(RunError::GivenUp(_)) => break,
+                    Err(RunError::Postponed { .. }) if trial.injector.is_stopped() => break,
                     Err(RunError::Postponed { .. }) => {}
-                    Err(error) => return Ok(Ending::Failed(format!("{error:#}"))),
+                    Err(error) => {
+                        return Ok(Ending::Failed(format!("{error:#}{}", hint(&trial.injector))));
+                    }
                 }
             }
             Ok(Ending::Done)

@@ -130,11 +130,30 @@ pub(crate) struct Look(Arc<Injector>);
 
 impl Drop for Look {
     fn drop(&mut self) {
-        self.0.update(|state| {
+        let has_seen_stop = self.0.update(|state| {
             state.open_looks -= 1;
             state.has_looked = true;
+            let is_first = state.is_stopped && state.part == Part::BeforeStop;
+            if is_first {
+                state.part = Part::AfterStop;
+                state.fenced = 0;
+                state.reads = 0;
+            }
+            is_first
         });
+        if has_seen_stop {
+            self.0.reach_without_waiting(Point::Start);
+        }
     }
+}
+
+/// The code that follows a loop has its own points, numbered anew, because the number of rounds
+/// before it varies. Its `Point::Start` is the moment at which the job sees the stop.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Part {
+    #[default]
+    BeforeStop,
+    AfterStop,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -176,6 +195,10 @@ struct State {
     has_looked: bool,
     /// See [`Injector::stop`].
     is_stopped: bool,
+    /// Where the run is, and where its fault is planned.
+    part: Part,
+    planned_part: Part,
+    possible_after_stop: Vec<(Fault, Point)>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -204,6 +227,14 @@ impl Injector {
         self.0.borrow().possible.clone()
     }
 
+    pub(crate) fn possible_after_stop(&self) -> Vec<(Fault, Point)> {
+        self.0.borrow().possible_after_stop.clone()
+    }
+
+    pub(crate) fn plan_in(&self, part: Part) {
+        self.update(|state| state.planned_part = part);
+    }
+
     /// Whether the run has reached the commit of a fenced transaction.
     pub(crate) fn commits(&self) -> bool {
         self.count_commits() > 0
@@ -219,10 +250,10 @@ impl Injector {
         self.0.borrow().possible.len()
     }
 
-    /// Whether the run has yet to reach the point of its fault.
+    /// Whether a stop would keep the run from reaching the point of its fault.
     pub(crate) fn is_before_fault(&self) -> bool {
         let state = self.0.borrow();
-        state.plan.is_some() && !state.has_reached_plan
+        state.plan.is_some() && !state.has_reached_plan && state.planned_part == Part::BeforeStop
     }
 
     /// Whether the job has looked for a stop since the last call, or is waiting for one.
@@ -244,6 +275,11 @@ impl Injector {
         if let Some(run) = self.run() {
             run.lease.note_pause(Some("by the test kit"));
         }
+    }
+
+    /// Whether a takeover would wait for one of the run's transactions.
+    pub(crate) fn holds_lock(&self) -> bool {
+        self.0.borrow().locks > 0
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -325,6 +361,14 @@ impl Injector {
         fault
     }
 
+    /// A destructor cannot wait. Without tokio's budget the job yields at its next I/O, also if
+    /// that is ready, and the kit stops polling it. An unconstrained task has no budget.
+    fn reach_without_waiting(&self, point: Point) {
+        if self.reach(point).is_some() {
+            let _ = (0..1024).try_for_each(|_| consume_budget().now_or_never());
+        }
+    }
+
     fn reach(&self, point: Point) -> Option<Fault> {
         self.update(|state| {
             let mut faults = vec![Fault::Crash];
@@ -332,8 +376,11 @@ impl Injector {
             if let Point::Commit(_) = point {
                 faults.extend([Fault::LostCommit, Fault::LostResponse]);
             }
-            if !state.is_stopped {
-                state.possible.extend(faults.iter().map(|fault| (*fault, point)));
+            let possible = faults.iter().map(|fault| (*fault, point));
+            match state.part {
+                Part::BeforeStop if state.is_stopped => {}
+                Part::BeforeStop => state.possible.extend(possible),
+                Part::AfterStop => state.possible_after_stop.extend(possible),
             }
             // `explore` tries this fault apart from the scenarios that it reports.
             if let Point::BeforeEffect(_) | Point::AfterEffect(_) = point {
@@ -341,7 +388,8 @@ impl Injector {
             }
 
             let (fault, planned) = state.plan?;
-            if state.phase == Phase::Planned && point == planned {
+            let is_in_part = state.part == state.planned_part || state.has_reached_plan;
+            if state.phase == Phase::Planned && point == planned && is_in_part {
                 state.phase = Phase::Due;
                 state.has_reached_plan = true;
             }
@@ -450,10 +498,8 @@ impl Hooks {
 
 impl Drop for Hooks {
     fn drop(&mut self) {
-        if self.close().and_then(|open| open.injector.reach(open.after)).is_some() {
-            // A destructor cannot wait. Without tokio's budget the job yields at its next I/O, also
-            // if that is ready, and the kit stops polling it. An unconstrained task has no budget.
-            let _ = (0..1024).try_for_each(|_| consume_budget().now_or_never());
+        if let Some(open) = self.close() {
+            open.injector.reach_without_waiting(open.after);
         }
     }
 }

@@ -30,10 +30,10 @@ use crate::{
 mod progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A longer delay between two polls is a stall of the machine, which has held up the job too.
-const LONGEST_POLL_DELAY: Duration = Duration::from_millis(200);
+/// A longer sleep between two polls is a stall of the machine, which has held up the job too.
+const LONGEST_SLEEP: Duration = Duration::from_millis(200);
 /// How often a job may postpone its work in one scenario. Without a work key, it is then a loop.
-pub(super) const MOST_POSTPONEMENTS: usize = 100;
+const MOST_POSTPONEMENTS: usize = 100;
 /// How often such a loop postpones in its later scenarios.
 const ROUNDS_OF_A_LOOP: usize = 4;
 
@@ -60,6 +60,7 @@ pub(super) struct Watcher {
     pub(super) exempt: Vec<String>,
     known: OnceLock<Loop>,
     may_be_continuous: AtomicBool,
+    unreadable: OnceLock<String>,
 }
 
 /// The tables at one moment.
@@ -71,8 +72,13 @@ struct Sample {
 
 impl Watcher {
     pub(super) fn new(shared: &Arc<FenceState>, exempt: Vec<String>) -> Arc<Self> {
-        let may_be_continuous = false.into();
-        Arc::new(Self { shared: shared.clone(), exempt, known: OnceLock::new(), may_be_continuous })
+        Arc::new(Self {
+            shared: shared.clone(),
+            exempt,
+            known: OnceLock::new(),
+            may_be_continuous: false.into(),
+            unreadable: OnceLock::new(),
+        })
     }
 
     /// Whether an undisturbed run had to be stopped.
@@ -93,11 +99,18 @@ impl Watcher {
         if postponed <= MOST_POSTPONEMENTS {
             return Ok(true);
         }
-        if !self.may_be_continuous.load(SeqCst) {
-            return Err(format!("the job has postponed its work {MOST_POSTPONEMENTS} times"));
+        if patience == Patience::Undisturbed && self.may_be_continuous.load(SeqCst) {
+            self.known.get_or_init(|| Loop::Postpones);
         }
-        self.known.get_or_init(|| Loop::Postpones);
-        Ok(false)
+        match self.known.get() {
+            Some(Loop::Postpones) => Ok(false),
+            _ => Err(format!("the job has postponed its work {MOST_POSTPONEMENTS} times")),
+        }
+    }
+
+    /// Fails if a loop was stopped only because its writes could not be seen.
+    pub(super) fn check_tables(&self) -> Result<(), String> {
+        self.unreadable.get().cloned().map_or(Ok(()), Err)
     }
 
     /// The failure of a run that has timed out.
@@ -139,24 +152,29 @@ impl Watcher {
         let mut progress = Progress::default();
         let mut checksum = None;
         let mut has_looked = false;
-        let mut polled = Instant::now();
         let pace = loop {
+            let sleeping = Instant::now();
             sleep(POLL_INTERVAL).await;
+            progress.advance(sleeping.elapsed().min(LONGEST_SLEEP));
             let is_looking = injector.take_look();
-            let delay = std::mem::replace(&mut polled, Instant::now()).elapsed();
-            progress.advance(delay.min(LONGEST_POLL_DELAY));
             has_looked |= is_looking;
             if !has_looked && !self.is_loop() {
                 continue;
             }
-            // A table that cannot be read may have changed.
-            match self.sample(&mut conn, injector, run).await {
-                Some(sample) if checksum.replace(sample.checksum) == Some(sample.checksum) => {
+            let sampling = Instant::now();
+            let sample = self.sample(&mut conn, injector, run).await;
+            progress.advance(sampling.elapsed());
+            match &sample {
+                Ok(sample) if checksum.replace(sample.checksum) == Some(sample.checksum) => {
                     progress.idled(is_looking, injector.count_possible());
                 }
-                sample => progress.wrote(sample.map_or(0, |it| it.writes)),
+                // A table that cannot be read may have changed. A job that ends by itself passes.
+                sample => progress.wrote(sample.as_ref().map_or(0, |it| it.writes)),
             }
-            if let Some(pace) = progress.verdict(is_looking, self.rule(injector, patience)) {
+            if is_looking && let Some(pace) = progress.verdict(self.rule(injector, patience)) {
+                if let (Err(error), None) = (sample, checksum) {
+                    self.unreadable.get_or_init(|| error);
+                }
                 break pace;
             }
         };
@@ -185,21 +203,31 @@ impl Watcher {
         kept: &mut Option<Box<Conn>>,
         injector: &Injector,
         run: &Run,
-    ) -> Option<Sample> {
+    ) -> Result<Sample, String> {
         let tables = &self.shared.tables;
         let mut conn = match kept.take() {
             Some(conn) => conn,
-            None => self.connect().await.ok()?.detach(),
+            None => self.connect().await?.detach(),
         };
         let sample = if run.lease.settings.fenced_pool {
-            let writes = recorder::count_writes(&mut *conn, tables).await.ok()?;
+            let writes = recorder::count_writes(&mut *conn, tables).await;
+            let writes = writes.map_err(|error| error.to_string())?;
             Sample { checksum: writes, writes }
         } else {
             let mut hasher = DefaultHasher::new();
-            contents::read(&mut *conn, tables, &self.exempt, None).await.ok()?.hash(&mut hasher);
+            contents::read(&mut *conn, tables, &self.exempt, None).await?.hash(&mut hasher);
             Sample { checksum: hasher.finish(), writes: injector.count_commits() as u64 }
         };
         *kept = Some(conn);
-        Some(sample)
+        Ok(sample)
+    }
+}
+
+/// Follows the error of a run in a failure.
+pub(super) fn hint(run: &Injector) -> &'static str {
+    if run.is_stopped() {
+        ". The test had stopped its loop, which must then return `Ok`"
+    } else {
+        ""
     }
 }

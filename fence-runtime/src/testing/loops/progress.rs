@@ -71,11 +71,11 @@ impl Progress {
         self.faults.unwrap_or(usize::MAX)
     }
 
-    /// The job's pace, if it is time to stop it.
-    pub(super) fn verdict(&self, is_looking: bool, rule: Rule) -> Option<Pace> {
+    /// The job's pace, if it is time to stop it. Call it only while the job looks for a stop.
+    pub(super) fn verdict(&self, rule: Rule) -> Option<Pace> {
         let idle = self.now - self.last_write;
         let (is_due, pace) = match rule {
-            Rule::Unknown => return self.first_verdict(is_looking),
+            Rule::Unknown => return self.first_verdict(),
             Rule::Repeat(pace @ Pace::Settles { wait, writes }) => {
                 (self.writes >= writes && idle >= wait, pace)
             }
@@ -83,15 +83,13 @@ impl Progress {
             Rule::Brief(pace @ Pace::Settles { wait, .. }) => (idle >= wait, pace),
             Rule::Brief(pace @ Pace::Busy { wait }) => (self.now >= wait, pace),
         };
-        if is_due { Some(pace) } else { self.first_verdict(is_looking) }
+        if is_due { Some(pace) } else { self.first_verdict() }
     }
 
-    fn first_verdict(&self, is_looking: bool) -> Option<Pace> {
-        let wait = (LEAST_WAIT + self.longest_pause * 2).min(IDLE_TIME);
+    fn first_verdict(&self) -> Option<Pace> {
+        let wait = LEAST_WAIT + self.longest_pause * 2;
         let is_busy = self.now >= IDLE_TIME && self.changes >= MOST_CHANGES;
-        if !is_looking {
-            None
-        } else if self.first_look.is_some_and(|look| self.now - look >= IDLE_TIME) {
+        if self.first_look.is_some_and(|look| self.now - look >= IDLE_TIME) {
             Some(Pace::Settles { wait, writes: self.writes })
         } else {
             (is_busy || self.now >= LONGEST_RUN).then_some(Pace::Busy { wait })
@@ -115,7 +113,7 @@ mod tests {
             } else {
                 progress.idled(looks(now), 0);
             }
-            Some((now, progress.verdict(looks(now), rule)?))
+            Some((now, progress.verdict(rule).filter(|_| looks(now))?))
         })
     }
 
@@ -133,7 +131,7 @@ mod tests {
         assert_eq!(first(|now| now <= 40), Some((5060, settles(540, 2))));
         assert_eq!(first(|_| true), Some((5000, busy(540))));
         assert_eq!(first(|now| now % 100 == 0), Some((10_000, busy(700))));
-        assert_eq!(first(|now| now % 4000 == 0), Some((20_000, busy(5000))));
+        assert_eq!(first(|now| now % 4000 == 0), Some((20_000, busy(8500))));
     }
 
     #[test]

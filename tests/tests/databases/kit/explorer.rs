@@ -29,6 +29,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_dropped_read_pauses_the_job_at_its_next_await,
     a_resumed_job_learns_of_the_loss_without_a_transaction,
     a_transaction_reports_a_held_lease,
+    the_lease_of_a_killed_test_is_freed,
 }
 
 fn correct<D: TestDb>() -> TestJob<D> {
@@ -194,4 +195,14 @@ async fn a_transaction_reports_a_held_lease<D: TestDb>(db: D) {
     let result = testing::transaction(&fence, testing::lease(LEASE), async |_| Ok::<_, Error>(()));
     let error = result.await.unwrap_err();
     assert!(error.kind() == ErrorKind::Config && error.to_string().contains("is held"), "{error}");
+}
+
+async fn the_lease_of_a_killed_test_is_freed<D: TestDb>(db: D) {
+    let app = App::<D>::new(db.fence().await).await;
+    let killed = || -> TestJob<D> { job(LEASE, |_| Box::pin(std::future::pending())) };
+    let _held = app.fence.start(killed()).await.unwrap();
+    app.explore(&correct::<D>).await.unwrap();
+    let _held = app.fence.start(killed()).await.unwrap();
+    let inserts = || job(LEASE, |ctx| Box::pin(insert::<D>(ctx)));
+    testing::assert_fenced(&app.fence, async || Ok(()), inserts).await;
 }

@@ -18,12 +18,18 @@ mod once {
     conformance! { on sqlite:
         a_leak_in_a_round_is_found,
         a_leak_after_the_stop_is_found,
+        a_leak_after_the_last_checkpoint_is_found,
         a_leak_after_a_long_pause_is_found,
+        a_leak_in_the_round_after_a_long_pause_is_found,
+        an_error_after_the_stop_is_reported,
         a_loop_that_only_leaks_is_found,
         a_loop_that_postpones_passes,
         a_sound_loop_passes_each_fault,
         a_loop_that_loses_work_fails,
         a_successor_gets_time_for_late_work,
+        a_loop_that_forgets_a_failed_item_fails,
+        a_loop_that_only_postpones_fails,
+        an_unreadable_table_is_named,
     }
 }
 
@@ -128,7 +134,7 @@ async fn a_leak_after_the_stop_is_found<D: TestDb>(db: D) {
     };
     let verdict = verdict(&db, flushes).await;
     assert_leak(&verdict);
-    assert!(verdict.contains("stop after transaction"), "{verdict}");
+    assert!(verdict.contains("counted from the stop of its loop"), "{verdict}");
 }
 
 async fn a_leak_after_a_long_pause_is_found<D: TestDb>(db: D) {
@@ -145,6 +151,49 @@ async fn a_leak_after_a_long_pause_is_found<D: TestDb>(db: D) {
         })
     };
     assert_leak(&verdict(&db, slow).await);
+}
+
+async fn a_leak_after_the_last_checkpoint_is_found<D: TestDb>(db: D) {
+    let flushes: Port<D> = |ctx, service| {
+        Box::pin(async move {
+            relay::<D>(ctx, service.clone()).await?;
+            ctx.execute(sqlx::query(INSERT)).await?;
+            Ok(run::<D>(&service, AUDIT).await.map(drop)?)
+        })
+    };
+    assert_leak(&verdict(&db, flushes).await);
+}
+
+/// Both rounds write the same table, so a run that is stopped after the first looks complete.
+async fn a_leak_in_the_round_after_a_long_pause_is_found<D: TestDb>(db: D) {
+    let slow: Port<D> = |ctx, service| {
+        Box::pin(async move {
+            for round in 1.. {
+                match round {
+                    _ if ctx.is_stopping() => break,
+                    1 => {
+                        take_and_audit::<D>(ctx).await?;
+                        sleep(LONG_PAUSE).await;
+                    }
+                    2 => _ = run::<D>(&service, AUDIT).await?,
+                    _ => idle::<D>(ctx).await,
+                }
+            }
+            Ok(())
+        })
+    };
+    assert_leak(&verdict(&db, slow).await);
+}
+
+async fn an_error_after_the_stop_is_reported<D: TestDb>(db: D) {
+    let fails: Port<D> = |ctx, service| {
+        Box::pin(async move {
+            relay::<D>(ctx, service).await?;
+            anyhow::bail!("no flush")
+        })
+    };
+    let verdict = verdict(&db, fails).await;
+    assert!(verdict.contains("no flush. The test had stopped its loop"), "{verdict}");
 }
 
 async fn a_loop_that_only_leaks_is_found<D: TestDb>(db: D) {
@@ -232,15 +281,45 @@ async fn a_loop_that_loses_work_fails<D: TestDb>(db: D) {
     assert!(failure.ends_with("commit of transaction 1: `check` failed: 0 audits"), "{failure}");
 }
 
-/// The fourth run is the first successor. It starts its work late, as after a timeout of a claim.
+/// The first successors start their work late, as after the timeout of a claim.
 async fn a_successor_gets_time_for_late_work<D: TestDb>(db: D) {
     let late: Port<D> = |ctx, service| {
         Box::pin(async move {
-            if ctx.fence_token().get() > 3 && ctx.fence_token().get() < 8 {
+            if (4..12).contains(&ctx.fence_token().get()) {
                 _ = timeout(Duration::from_secs(2), ctx.stopping()).await;
             }
             relay::<D>(ctx, service).await
         })
     };
     assert_eq!(explored(&db, late).await, Ok(()));
+}
+
+/// It keeps running, so no successor would take the item.
+async fn a_loop_that_forgets_a_failed_item_fails<D: TestDb>(db: D) {
+    let forgets: Port<D> = |ctx, _| {
+        Box::pin(async {
+            _ = take_and_audit::<D>(ctx).await;
+            while !ctx.is_stopping() {
+                _ = ctx.transaction(async |_| anyhow::Ok(())).await;
+                idle::<D>(ctx).await;
+            }
+            Ok(())
+        })
+    };
+    let failure = explored(&db, forgets).await.unwrap_err();
+    assert!(failure.contains("lost COMMIT at the commit of transaction 1: `check`"), "{failure}");
+}
+
+async fn a_loop_that_only_postpones_fails<D: TestDb>(db: D) {
+    let postpones: Port<D> = |ctx, _| Box::pin(async { Err(ctx.postpone(HOUR).into()) });
+    let failure = explored(&db, postpones).await.unwrap_err();
+    assert!(failure.contains("nothing was explored"), "{failure}");
+}
+
+async fn an_unreadable_table_is_named<D: TestDb>(db: D) {
+    let fill = "CREATE TABLE big AS WITH RECURSIVE numbers (n) AS (
+        SELECT 0 UNION ALL SELECT n + 1 FROM numbers WHERE n < 100000) SELECT n FROM numbers";
+    db.sql(fill).await;
+    let failure = explored(&db, relay::<D>).await.unwrap_err();
+    assert!(failure.contains("add `.except(\"main.big\")`"), "{failure}");
 }

@@ -15,6 +15,7 @@ conformance! { on postgres, mysql, mariadb:
     a_collector_must_tolerate_a_missing_file,
     a_credit_and_its_mark_need_one_transaction,
     a_call_after_its_mark_is_found,
+    a_stale_call_after_a_write_is_found,
     a_statement_is_one_write,
     attached_sessions_and_spawned_tasks_are_cut,
     concurrent_writes_are_cut,
@@ -178,6 +179,29 @@ async fn a_call_after_its_mark_is_found<D: TestDb>(db: D) {
     let check = async || if sent.lock().unwrap().is_empty() { Err("no mail")? } else { Ok(()) };
     let explored = explore(&app.fence, setup, mails, check).await;
     assert_cut(explored.map_err(|it| it.to_string()), "after write 1: INSERT of `audit`");
+}
+
+/// Each run ends with the same file, unless a stale one overwrites it.
+async fn a_stale_call_after_a_write_is_found<D: TestDb>(db: D) {
+    let app = App::new(&db).await;
+    let latest = Arc::new(Mutex::new(0));
+    let exports = || -> TestJob<D> {
+        let latest = latest.clone();
+        let exports = job(LEASE, |ctx| {
+            Box::pin(async move {
+                let pool = ctx.fenced_pool().await?;
+                for page in [1, 2] {
+                    through::<D>(&pool, AUDIT).await?;
+                    *latest.lock().unwrap() = page;
+                }
+                Ok(())
+            })
+        });
+        exports.fenced_pool()
+    };
+    let check = async || if *latest.lock().unwrap() == 2 { Ok(()) } else { Err("stale")? };
+    let failure = explore(&app.fence, async || Ok(()), exports, check).await.unwrap_err();
+    assert_eq!(failure.scenario(), Some((Fault::Takeover, Point::AfterWrite(1))), "{failure}");
 }
 
 async fn a_statement_is_one_write<D: TestDb>(db: D) {

@@ -98,8 +98,8 @@ async fn a_spawned_loop_is_explored<D: TestDb>(db: D) {
             }
         })
     };
-    // Two faults at the start, and two at each write.
-    assert_eq!(explore_loop(&App::new(&db).await, spawns).await, Ok(6));
+    // Two faults at the start, and three at each write.
+    assert_eq!(explore_loop(&App::new(&db).await, spawns).await, Ok(8));
 }
 
 async fn beat<D: TestDb>(ctx: &Ctx<D>, audits: &Pool<D::Db>) -> Result<()> {
