@@ -34,7 +34,6 @@ statements! {
         DECLARE
             is_first boolean := (TG_LEVEL = 'ROW' OR TG_OP = 'TRUNCATE')
                 AND current_setting($lock, true) IS DISTINCT FROM statement_timestamp()::text;
-            is_on boolean;
             is_pool boolean;
             write_id bigint;
             hold text;
@@ -44,8 +43,8 @@ statements! {
             ELSIF TG_LEVEL = 'ROW' THEN
                 RETURN NULL;
             END IF;
-            is_on := EXISTS (SELECT FROM {advisory_locks} k WHERE key = hashtextextended($lock, 0));
-            IF NOT is_on THEN
+            IF pg_try_advisory_lock_shared(hashtextextended($lock, 0)) THEN
+                PERFORM pg_advisory_unlock_shared(hashtextextended($lock, 0));
                 RETURN NULL;
             END IF;
             is_pool := EXISTS (SELECT FROM {advisory_locks} k WHERE pid = pg_backend_pid()
