@@ -2,9 +2,10 @@
 //!
 //! They run AFTER the write, because a BEFORE trigger changes how these servers compute defaults.
 
-use super::{My, errors::number_of, protect::BINARY_LOG_NEEDS_SUPER};
+use super::{errors::number_of, protect::BINARY_LOG_NEEDS_SUPER};
 use crate::db::{
     Tables, Values,
+    protect::identifier,
     recorder::{RecorderSql, Trigger},
     statements, values,
 };
@@ -88,7 +89,8 @@ pub(super) const SQL: RecorderSql = RecorderSql {
 
 fn create_triggers(tables: &Tables, values: &Values, trigger: &Trigger) -> String {
     let Trigger { table, name, .. } = trigger;
-    let target = table.quoted(&My);
+    // Without its database, so that a dump can be loaded under another name.
+    let target = identifier('`', &table.name);
     let triggers = ["INSERT", "UPDATE", "DELETE"].map(|event| {
         let values = values!(..values, schema: table.schema, table: table.name, event: event);
         // A dump wraps each trigger in a comment, so it would not load if the body had one.
