@@ -114,7 +114,13 @@ async fn a_dump_with_the_triggers_of_a_killed_test_loads<D: TestDb>(db: D) {
     let gate = Gate::new("the job");
     let hangs = || {
         let gate = gate.clone();
-        job("writer", |_| Box::pin(async move { Ok::<_, Error>(gate.stop().await) })).fenced_pool()
+        job("writer", |_| {
+            Box::pin(async move {
+                gate.stop().await;
+                Ok::<_, Error>(())
+            })
+        })
+        .fenced_pool()
     };
     tokio::select! {
         () = assert_fenced(&service, async || Ok(()), hangs) => panic!("the test has ended"),

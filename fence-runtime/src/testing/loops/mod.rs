@@ -117,8 +117,8 @@ impl Watcher {
     pub(super) fn not_ended(&self) -> String {
         if self.may_be_continuous.load(SeqCst) {
             format!(
-                "the job ignores `ctx.stopping()`, and did not return within {SCENARIO_TIMEOUT:?}. \
-                 End its loop on that signal, and wait for the signal beside each sleep"
+                "the job did not return within {SCENARIO_TIMEOUT:?}, and ignores `ctx.stopping()`. \
+                 If it loops, end the loop on that signal, and await the signal beside each sleep"
             )
         } else {
             format!(

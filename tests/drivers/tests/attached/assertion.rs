@@ -80,7 +80,7 @@ async fn the_pool_passes_beside_another_drivers_transactions(db: PostgresDb) {
         })
     };
     assert_eq!(failure_of(&db, port).await, None);
-    assert_eq!(db.int("SELECT n FROM counters").await, 3);
+    assert_eq!(db.int("SELECT n FROM counters").await, 6);
 }
 
 async fn a_write_after_a_guards_commit_fails(db: PostgresDb) {

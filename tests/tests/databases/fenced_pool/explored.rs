@@ -21,7 +21,10 @@ async fn a_write_without_its_mark_is_found<D: PoolDb>(db: D) {
         });
         credit.fenced_pool()
     };
-    let setup = async || Ok(drop(db.sql("UPDATE counters SET n = 0").await));
+    let setup = async || {
+        db.sql("UPDATE counters SET n = 0").await;
+        Ok(())
+    };
     let check = async || if db.int(READ).await == 1 { Ok(()) } else { Err("credited twice")? };
     let failure = explore(&service, setup, credit, check).await.unwrap_err().to_string();
     assert!(failure.contains("cut before write 2: UPDATE of `counters`"), "{failure}");

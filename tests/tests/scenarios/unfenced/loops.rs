@@ -241,7 +241,7 @@ async fn a_loop_that_ignores_the_stop_is_judged<D: TestDb>(db: D) {
     };
     let other = db.another().await;
     let (sound, leaks) = tokio::join!(verdict(&db, sound), verdict(&other, leaks));
-    assert!(sound.contains("the job ignores `ctx.stopping()`"), "{sound}");
+    assert!(sound.contains("and ignores `ctx.stopping()`"), "{sound}");
     assert_leak(&leaks);
 }
 

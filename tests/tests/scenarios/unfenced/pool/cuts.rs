@@ -38,7 +38,10 @@ impl<D: TestDb> App<'_, D> {
     /// Explores a job that must leave exactly one entry, and checks that no trigger remains.
     async fn explore(&self, job: &dyn Fn() -> TestJob<D>) -> Result<Report, String> {
         let before = objects(self.db).await;
-        let setup = async || Ok(drop(self.db.sql(RESET).await));
+        let setup = async || {
+            self.db.sql(RESET).await;
+            Ok(())
+        };
         let check = async || match self.db.int(COUNT).await {
             1 => Ok(()),
             entries => Err(format!("{entries} entries").into()),

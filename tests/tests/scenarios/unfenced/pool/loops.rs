@@ -27,7 +27,10 @@ mod once {
 const TAKE: &str = "DELETE FROM entries";
 
 async fn test<D: TestDb>(app: &App<'_, D>, port: Port<D>) -> Option<String> {
-    let setup = async || Ok(drop(app.db.sql(INSERT).await));
+    let setup = async || {
+        app.db.sql(INSERT).await;
+        Ok(())
+    };
     failure_of(assert_fenced(&app.fence, setup, || app.job(port))).await
 }
 
@@ -60,7 +63,10 @@ async fn a_loop_passes_or_leaks<D: TestDb>(db: D) {
 
 async fn explore_loop<D: TestDb>(app: &App<'_, D>, port: Port<D>) -> Result<usize, String> {
     let reset = format!("{TAKE}; DELETE FROM audit; {INSERT}");
-    let setup = async || Ok(drop(app.db.sql(&reset).await));
+    let setup = async || {
+        app.db.sql(&reset).await;
+        Ok(())
+    };
     let check = async || match app.db.int("SELECT count(*) FROM audit").await {
         1 => Ok(()),
         audits => Err(format!("{audits} audits").into()),
@@ -155,7 +161,7 @@ async fn a_loop_that_ignores_the_stop_is_told_so<D: TestDb>(db: D) {
         })
     };
     let failure = test(&App::new(&db).await, ignores).await.unwrap();
-    assert!(failure.contains("the job ignores `ctx.stopping()`"), "{failure}");
+    assert!(failure.contains("and ignores `ctx.stopping()`"), "{failure}");
 }
 
 async fn the_leak_of_a_loop_that_ignores_the_stop_is_reported<D: TestDb>(db: D) {
