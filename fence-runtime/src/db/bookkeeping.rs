@@ -4,13 +4,14 @@
 //! completion and the release. The lease sends those statements without knowing what they do. None
 //! of them changes the lease's row, so the guarantee does not depend on them.
 
-use std::{any::Any, fmt};
+use std::{any::Any, fmt, panic::RefUnwindSafe};
 
 use super::{Claim, Identity, List, Response, Statement, Values};
 use crate::base::model::run_end::RunEnd;
 
-/// What one run stores beside its lease. The defaults store nothing.
-pub(crate) trait Bookkeeping: Any + fmt::Debug + Send + Sync {
+/// What one run stores beside its lease. The defaults store nothing. The public `DriverTx` has a
+/// reference to it, and is unwind safe.
+pub(crate) trait Bookkeeping: Any + fmt::Debug + Send + Sync + RefUnwindSafe {
     /// Follows the statements that take the lease in a batch.
     fn after_take(&self, _claim: &Claim, _holder: &str) -> List {
         List::default()
