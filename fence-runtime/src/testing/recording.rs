@@ -9,9 +9,12 @@ use super::{
 };
 use crate::{
     base::{limits::DEFAULT_RESPONSE_TIMEOUT, model::lease::LeaseName},
-    db::{Backend, recorder::Recorder},
+    db::{
+        Backend,
+        recorder::{Recorder, note_token},
+    },
     fence::Fence,
-    lease::fenced_pool,
+    lease::{fenced_pool, state::active_run::Run},
 };
 
 /// Excludes other such tests, and undoes what a killed one has left in fence's tables.
@@ -37,6 +40,16 @@ pub(super) async fn open<DB: Backend>(
     // A user may have dropped the records of that test.
     free(fence, lease, Duration::ZERO).await;
     Ok(recorder)
+}
+
+/// Lets the next test undo this run, should this test be killed. After an error, the next test
+/// only leaves the run's records alone.
+pub(super) async fn note_run<DB: Backend>(fence: &Fence<DB>, run: &Run) {
+    let failed = "the run could not be recorded";
+    let noted = fence
+        .shared
+        .run_query(failed, run.id.token.get(), |link, token| Box::pin(note_token(link, *token)));
+    let _ = noted.await;
 }
 
 /// Removes the triggers. The error is the test's own, followed by that of the removal.

@@ -18,7 +18,7 @@ statements! {
     CREATE_TEST_WRITES = "
         CREATE TABLE {test_writes} (id BIGINT AUTO_INCREMENT PRIMARY KEY, origin VARBINARY(16),
             schema_name VARBINARY(256), name VARBINARY(256), sql_text VARBINARY(16),
-            fence_token BIGINT) ENGINE = InnoDB";
+            first_token BIGINT, last_token BIGINT) ENGINE = InnoDB";
 
     /// A trigger's body. Only fence's own connections set `@fence_held_lease`, and they can write
     /// only in a fenced transaction.
@@ -33,7 +33,8 @@ statements! {
             IF IS_USED_LOCK($lock) IS NOT NULL AND NOT (@fence_test_write <=> UTC_TIMESTAMP(6)) THEN
                 IF CONNECTION_ID() IN ({marker_holders}) THEN
                     SET @fence_test_write = UTC_TIMESTAMP(6);
-                    INSERT INTO {test_writes} VALUES (NULL, 'pool', $schema, $table, $event, NULL);
+                    INSERT INTO {test_writes} (origin, schema_name, name, sql_text)
+                    VALUES ('pool', $schema, $table, $event);
                     SET hold = CONCAT($lock, ':', LAST_INSERT_ID());
                     IF IS_USED_LOCK(hold) IS NOT NULL THEN
                         DO GET_LOCK(hold, 10);
@@ -41,16 +42,15 @@ statements! {
                     END IF;
                 ELSE
                     SET @fence_test_write = IF(@fence_held_lease IS NULL, NULL, UTC_TIMESTAMP(6));
-                    INSERT INTO {test_writes} VALUES (-1 - CAST(UUID_SHORT() << 2 >> 2 AS SIGNED),
+                    INSERT INTO {test_writes} (id, origin, schema_name, name, sql_text)
+                    VALUES (-1 - CAST(UUID_SHORT() << 2 >> 2 AS SIGNED),
                         IF(@fence_held_lease IS NULL, 'unfenced', 'transaction'),
-                        $schema, $table, $event, NULL);
+                        $schema, $table, $event);
                 END IF;
             END IF;
         END";
 
-    START_TEST_RUN = "
-        INSERT INTO {test_writes} (origin, name, fence_token) VALUES ('test', $lease,
-            (SELECT COALESCE(MAX(fence_token), 0) + 1 FROM {leases} WHERE lease_name = $lease))";
+    START_TEST_RUN = "INSERT INTO {test_writes} (origin, name) VALUES ('test', $lease)";
 
     FIND_HELD_WRITE = "
         SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;

@@ -18,7 +18,7 @@ statements! {
     /// No publication includes an unlogged table.
     CREATE_TEST_WRITES = "
         CREATE UNLOGGED TABLE {test_writes} (id bigint, origin text, schema_name text, name text,
-            sql_text text, fence_token bigint)";
+            sql_text text, first_token bigint, last_token bigint)";
 
     CREATE_TEST_IDS = "CREATE SEQUENCE {test_ids} OWNED BY {test_writes}.id";
 
@@ -76,10 +76,8 @@ statements! {
     DROP_RECORDER = "DROP FUNCTION IF EXISTS {fence_record_test_write}()";
 
     START_TEST_RUN = "
-        INSERT INTO {test_writes} (id, origin, name, fence_token)
-        SELECT last_value, 'test', $lease,
-            (SELECT COALESCE(MAX(fence_token), 0) + 1 FROM {leases} WHERE lease_name = $lease)
-        FROM {test_ids}";
+        INSERT INTO {test_writes} (id, origin, name)
+        SELECT last_value, 'test', $lease FROM {test_ids}";
 
     FIND_HELD_WRITE = "
         SELECT $id AS id, 'pool' AS origin, nspname::text AS schema_name, relname::text AS name,

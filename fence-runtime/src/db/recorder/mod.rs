@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 pub(crate) use self::triggers::Trigger;
 use super::{
-    Conn, Row, Statement, Tables, Values, connection::hooks::Hooked, contents::TableName, fetch,
-    statements, values,
+    Conn, Link, List, Row, Statement, Tables, Values, connection::hooks::Hooked,
+    contents::TableName, fetch, statements, values,
 };
 use crate::base::model::lease::LeaseName;
 
@@ -23,7 +23,17 @@ const NOT_READ: &str = "the recorded writes could not be read";
 statements! {
     CLEAR_TEST_WRITES = "DELETE FROM {test_writes}";
 
-    READ_TEST_RUN = "SELECT id, name, fence_token FROM {test_writes} WHERE origin = 'test'";
+    READ_TEST_RUN = "SELECT id FROM {test_writes} WHERE origin = 'test'";
+
+    NOTE_TEST_TOKEN = "
+        UPDATE {test_writes} SET first_token = COALESCE(first_token, $token), last_token = $token
+        WHERE origin = 'test'";
+
+    /// A revocation raises the token too, but leaves the lease without an owner.
+    READ_KILLED_RUN = "
+        SELECT name, first_token FROM {test_writes} JOIN {leases} ON lease_name = name
+        WHERE origin = 'test'
+            AND fence_token = last_token + CASE WHEN owner_token = '' THEN 1 ELSE 0 END";
 
     READ_TEST_WRITES = "
         SELECT MIN(id) AS id, origin, schema_name, name, MIN(sql_text) AS sql_text
@@ -57,8 +67,7 @@ pub struct RecorderSql {
     /// Makes them run in sessions that turn ordinary triggers off. A table may not support that.
     pub(super) enable_always: fn(&Trigger) -> Option<String>,
     pub(super) drop_trigger: fn(&TableName, &str) -> String,
-    /// Inserts the record with the origin `test`. It has the counter's value, `$lease`, and the
-    /// fencing token of that lease's next run.
+    /// Inserts the record with the origin `test`. It has the counter's value and `$lease`.
     pub(super) start_run: Statement,
     /// Selects the write that waits for `$lock`, with the columns of [`READ_TEST_WRITES`].
     pub(super) find_held: Statement,
@@ -126,13 +135,14 @@ impl Recorder {
         self.lease.as_ref()
     }
 
-    /// The lease and the first fencing token of the run in which an earlier test was killed. Call
-    /// it before the first [`start`](Self::start).
+    /// The lease and the first fencing token of the runs during which an earlier test was killed.
+    /// `None` if a run outside that test has acquired the lease since. Call it before the first
+    /// [`start`](Self::start).
     pub(crate) async fn killed_run(&mut self) -> Option<(LeaseName, i64)> {
         // After a test that has ended, there is no table.
-        let rows = self.send(READ_TEST_RUN, &Values::default(), NOT_READ).await.ok()?;
+        let rows = self.send(READ_KILLED_RUN, &Values::default(), NOT_READ).await.ok()?;
         let row = rows.first()?;
-        Some((row.text("name").ok()?.parse().ok()?, row.int("fence_token").ok()?))
+        Some((row.text("name").ok()?.parse().ok()?, row.int("first_token").ok()?))
     }
 
     /// Gives each table its triggers, and deletes the earlier records.
@@ -237,6 +247,11 @@ impl Recorder {
         let advice = advice.map(|advice| format!(". {advice}")).unwrap_or_default();
         format!("{failed}: {error}{advice}")
     }
+}
+
+/// Notes that the run with this token is under test, for [`Recorder::killed_run`].
+pub(crate) async fn note_token(link: &mut Link<'_>, token: i64) -> sqlx::Result<()> {
+    link.write(List::of(&[NOTE_TEST_TOKEN], &values!(token: token))).await.map(drop)
 }
 
 /// Counts the records since the recorder's start, on any connection.

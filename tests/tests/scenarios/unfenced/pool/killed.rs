@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use fence_runtime::{Backend, testing::explore};
+use fence_runtime::{Backend, RunError, testing::explore};
 use fence_tests::app::eventually;
 
 use super::*;
@@ -10,6 +10,7 @@ use super::*;
 conformance! { on postgres, mysql, mariadb:
     the_next_test_removes_the_triggers_of_a_killed_one,
     a_test_of_another_job_resets_the_killed_one,
+    the_reset_keeps_the_records_of_a_service,
 }
 
 const RECORDS: &str = "SELECT count(*) FROM fenced_job_test_writes";
@@ -57,6 +58,16 @@ async fn a_test_of_another_job_resets_the_killed_one<D: TestDb>(db: D) {
         assert_fenced(&app.fence, async || Ok(()), other).await;
         assert_fenced(&app.fence, async || Ok(()), killed).await;
     }
+}
+
+async fn the_reset_keeps_the_records_of_a_service<D: TestDb>(db: D) {
+    let app = App::new(&db).await;
+    let payout = || app.job(writes_through_the_pool::<D>).work(Work::once("payout"));
+    kill_a_test(&db, true).await;
+    app.fence.run(payout()).await.unwrap();
+    assert_fenced(&app.fence, async || Ok(()), || app.job(writes_through_the_pool::<D>)).await;
+    let again = app.fence.run(payout()).await;
+    assert!(matches!(again, Err(RunError::Done(_))), "{again:?}");
 }
 
 #[tokio::test]
