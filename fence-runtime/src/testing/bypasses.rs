@@ -47,6 +47,9 @@ enum Obstacle {
     FailingCommit,
     /// The same, but from inside a guard's closure, once its own transaction has committed.
     FailingCommitAfterGuard,
+    /// Commits fail, and only then is a loop told to stop. A pause at the moment at which it sees
+    /// the stop comes too late for a write that needs no further poll, as with a blocking driver.
+    FailingCommitAtStop,
 }
 
 #[derive(Clone, Copy)]
@@ -77,6 +80,15 @@ impl Scenario {
             Some(Self { earlier_runs, part, obstacle, point })
         })
     }
+
+    /// The scenario for the last moment at which a loop was between its transactions and reads.
+    fn at_stop(earlier_runs: usize, possible: &[(Fault, Point)]) -> Option<Self> {
+        let &(_, point) = possible.iter().rfind(|(_, point)| {
+            matches!(point, Point::Start | Point::AfterRead(_) | Point::AfterTransaction(_))
+        })?;
+        let obstacle = Obstacle::FailingCommitAtStop;
+        Some(Self { earlier_runs, part: Part::BeforeStop, obstacle, point })
+    }
 }
 
 impl fmt::Display for Scenario {
@@ -89,6 +101,7 @@ impl fmt::Display for Scenario {
         }
         match (self.obstacle, self.point) {
             (Obstacle::Takeover, point) => write!(f, "takeover {point}"),
+            (Obstacle::FailingCommitAtStop, point) => write!(f, "stop {point}"),
             (_, Point::BeforeTransaction(n)) => write!(f, "failed commit of transaction {n}"),
             (_, Point::Commit(n)) => {
                 write!(f, "after the commit in the closure of transaction {n}")
@@ -213,6 +226,9 @@ where
             found.scenarios.extend(Scenario::all(earlier_runs, Part::BeforeStop, &run.possible()));
             let after_stop = run.possible_after_stop();
             found.scenarios.extend(Scenario::all(earlier_runs, Part::AfterStop, &after_stop));
+            if run.is_stopped() && found.ending != Ending::TimedOut {
+                found.scenarios.extend(Scenario::at_stop(earlier_runs, &run.possible()));
+            }
             for point in run.guarded_commits() {
                 let obstacle = Obstacle::FailingCommitAfterGuard;
                 let part = Part::BeforeStop;
@@ -238,6 +254,9 @@ where
         let tasks = alive_tasks();
         let fence = self.subject.fence;
         let continued = async move {
+            if scenario.obstacle == Obstacle::FailingCommitAtStop {
+                trial.injector.stop(usize::MAX);
+            }
             if scenario.obstacle != Obstacle::Takeover {
                 trial.injector.fail_commits();
                 if trial.pause().await.is_err() {
@@ -268,7 +287,9 @@ where
         // A run can pause for a crash at any point, and for a takeover only without a lock.
         match scenario.obstacle {
             Obstacle::Takeover => self.pause_at(Fault::Takeover, scenario).await,
-            Obstacle::FailingCommit => self.pause_at(Fault::Crash, scenario).await,
+            Obstacle::FailingCommit | Obstacle::FailingCommitAtStop => {
+                self.pause_at(Fault::Crash, scenario).await
+            }
             Obstacle::FailingCommitAfterGuard => self.pause_in_guard(scenario.point).await,
         }
     }

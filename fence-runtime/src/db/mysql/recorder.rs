@@ -80,7 +80,7 @@ pub(super) const SQL: RecorderSql = RecorderSql {
     start_run: START_TEST_RUN,
     find_held: FIND_HELD_WRITE,
     privileges: "Build the test's fence with a user that has TRIGGER, CREATE, DROP, INSERT, \
-                 DELETE and SELECT on the database",
+                 UPDATE, DELETE and SELECT on the database",
     advice: |error| {
         (number_of(error) == Some(BINARY_LOG_NEEDS_SUPER))
             .then_some("On the test's server, set `log_bin_trust_function_creators = 1`")

@@ -214,12 +214,25 @@ impl Watcher {
             let writes = writes.map_err(|error| error.to_string())?;
             Sample { checksum: writes, writes }
         } else {
-            let mut hasher = DefaultHasher::new();
-            contents::read(&mut *conn, tables, &self.exempt, None).await?.hash(&mut hasher);
-            Sample { checksum: hasher.finish(), writes: injector.count_commits() as u64 }
+            let checksum = self.checksum_on(&mut *conn).await?;
+            Sample { checksum, writes: injector.count_commits() as u64 }
         };
         *kept = Some(conn);
         Ok(sample)
+    }
+
+    /// A checksum of all tables that are not exempt.
+    pub(super) async fn checksum(&self) -> Result<u64, String> {
+        let mut conn = self.connect().await?.detach();
+        let checksum = self.checksum_on(&mut *conn).await;
+        close(conn).await;
+        checksum
+    }
+
+    async fn checksum_on(&self, conn: &mut Conn) -> Result<u64, String> {
+        let mut hasher = DefaultHasher::new();
+        contents::read(conn, &self.shared.tables, &self.exempt, None).await?.hash(&mut hasher);
+        Ok(hasher.finish())
     }
 }
 

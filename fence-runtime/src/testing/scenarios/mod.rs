@@ -50,6 +50,8 @@ pub(super) struct Runs<'a, DB: Backend, F> {
     pub(super) recorder: Option<Recorder>,
     /// The start of a failure's message, if the current scenario has cut the job at a write.
     pub(super) cut_write: Option<String>,
+    /// The test has stopped a loop before it reached the current scenario's fault.
+    pub(super) has_missed_fault: bool,
     /// Empty until the first job is made, which may depend on `setup`.
     pub(super) name: &'static str,
     /// The work of the first run, if the job has a schedule.
@@ -78,6 +80,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
             patience: Patience::Undisturbed,
             recorder: None,
             cut_write: None,
+            has_missed_fault: false,
             name: "",
             occurrence: None,
             following: None,
@@ -116,6 +119,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
         let is_first = self.name.is_empty();
         self.name = job.name();
         self.patience = patience;
+        self.has_missed_fault = false;
         let mut options = job.options();
         if let Some((Fault::Takeover, _)) = plan {
             // The first scenario has recorded the generation. Here it would only renew the lease
@@ -136,6 +140,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
         self.successors.clear();
         let diverged = |cause| format!("{cause}. {DIVERGED}");
         match plan {
+            None if self.watcher.is_loop() => self.repeat_loop(trial).await?,
             None => self.without_fault(trial).await?,
             Some((Fault::FailedEffect, _)) => return self.after_failed_effect(trial).await,
             Some((fault @ Fault::Cut, point) | (fault, point @ Point::AfterWrite(_))) => {
@@ -145,6 +150,8 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
                 if let Some(run) = trial.reach().await.map_err(diverged)? {
                     self.successor(&run).await?;
                     drop(trial.resume(&run).await);
+                } else {
+                    self.has_missed_fault = true;
                 }
             }
             Some((Fault::Crash, _)) => {
@@ -152,6 +159,8 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
                     drop(trial);
                     run.state.settled().await;
                     self.successor(&run).await?;
+                } else {
+                    self.has_missed_fault = true;
                 }
             }
             Some((Fault::LostCommit | Fault::LostResponse, _)) => {
@@ -159,6 +168,7 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
                 let run =
                     injector.run().filter(|_| injector.was_injected() || injector.is_stopped());
                 let run = run.ok_or_else(|| diverged(not_injected::<J>(&injector, &result)))?;
+                self.has_missed_fault = !injector.was_injected();
                 // Nobody retries a run that reports success, so its work must be complete.
                 // Nor is work retried that was given up as expected.
                 if result.is_err_and(|error| !(error.is_given_up() && self.is_given_up)) {
@@ -283,6 +293,27 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
                 }
                 (result, _) => return Ok((result.map(drop), delays)),
             }
+        }
+    }
+
+    /// This run of a loop gives the faults their points. An idle loop commits too, so only a
+    /// changed table shows that `setup` has given it work again.
+    async fn repeat_loop(&mut self, trial: Trial<'a, J>) -> Result<(), String> {
+        let before = self.data_version().await?;
+        self.without_fault(trial).await?;
+        if self.data_version().await? == before && !self.has_new_table {
+            return Err("nothing was explored, because the loop changed no table in its second \
+                        run. Make `setup` restore its work"
+                .into());
+        }
+        Ok(())
+    }
+
+    /// A number that differs after a write.
+    async fn data_version(&mut self) -> Result<u64, String> {
+        match &mut self.recorder {
+            Some(recorder) => Ok(recorder.writes().await?.len() as u64),
+            None => self.watcher.checksum().await,
         }
     }
 

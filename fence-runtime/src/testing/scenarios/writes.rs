@@ -61,7 +61,10 @@ impl<'a, DB: Backend, J: FencedJob<Db = DB> + 'a, F: FnMut() -> J> Runs<'a, DB, 
             postponed += 1;
             match (result, trial.injector.run()) {
                 // How far a loop gets depends on time.
-                _ if trial.injector.is_stopped() => return Ok(()),
+                _ if trial.injector.is_stopped() => {
+                    self.has_missed_fault = true;
+                    return Ok(());
+                }
                 (Err(RunError::Postponed { .. }), Some(run))
                     if self.watcher.continues(Patience::Full, postponed)? =>
                 {

@@ -3,8 +3,13 @@
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use anyhow::Result;
-use fence_runtime::testing::{assert_fenced, explore};
-use fence_tests::{app::on, conformance, jobs::Body, parked::HOUR};
+use fence_runtime::testing::{Fault, Point, assert_fenced, explore};
+use fence_tests::{
+    app::on,
+    conformance,
+    jobs::{Body, Job},
+    parked::HOUR,
+};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
@@ -18,6 +23,7 @@ mod once {
     conformance! { on sqlite:
         a_leak_in_a_round_is_found,
         a_leak_after_the_stop_is_found,
+        a_blocking_leak_after_the_stop_is_found,
         a_leak_after_the_last_checkpoint_is_found,
         a_leak_after_a_long_pause_is_found,
         a_leak_in_the_round_after_a_long_pause_is_found,
@@ -29,6 +35,8 @@ mod once {
         a_successor_gets_time_for_late_work,
         a_loop_that_forgets_a_failed_item_fails,
         a_loop_that_only_postpones_fails,
+        a_loop_without_new_work_fails,
+        a_fault_that_a_loop_misses_is_not_reported,
         an_unreadable_table_is_named,
     }
 }
@@ -135,6 +143,24 @@ async fn a_leak_after_the_stop_is_found<D: TestDb>(db: D) {
     let verdict = verdict(&db, flushes).await;
     assert_leak(&verdict);
     assert!(verdict.contains("counted from the stop of its loop"), "{verdict}");
+}
+
+/// The write is complete before the test gets control back from the job that has seen the stop.
+async fn a_blocking_leak_after_the_stop_is_found<D: TestDb>(db: D) {
+    let flushes: Port<D> = |ctx, service| {
+        Box::pin(async move {
+            relay::<D>(ctx, service.clone()).await?;
+            let flush = std::thread::spawn(move || {
+                tokio::runtime::Runtime::new().unwrap().block_on(async {
+                    let mut conn = service.acquire().await.unwrap().detach();
+                    D::run(&mut conn, AUDIT).await.unwrap();
+                });
+            });
+            flush.join().unwrap();
+            Ok(())
+        })
+    };
+    assert_leak(&verdict(&db, flushes).await);
 }
 
 async fn a_leak_after_a_long_pause_is_found<D: TestDb>(db: D) {
@@ -314,6 +340,42 @@ async fn a_loop_that_only_postpones_fails<D: TestDb>(db: D) {
     let postpones: Port<D> = |ctx, _| Box::pin(async { Err(ctx.postpone(HOUR).into()) });
     let failure = explored(&db, postpones).await.unwrap_err();
     assert!(failure.contains("nothing was explored"), "{failure}");
+}
+
+/// Only its first run finds the entry, so each fault would hit an idle round.
+async fn a_loop_without_new_work_fails<D: TestDb>(db: D) {
+    create_tables(&db).await;
+    set_up(&db).await.unwrap();
+    let fence = db.fence().await;
+    let make = || {
+        let service = db.pool().clone();
+        job("relay", move |ctx| relay::<D>(ctx, service))
+    };
+    let failure = explore(&fence, async || Ok(()), make, async || Ok(())).await.unwrap_err();
+    assert!(failure.to_string().contains("changed no table in its second run"), "{failure}");
+}
+
+async fn a_fault_that_a_loop_misses_is_not_reported<D: TestDb>(db: D) {
+    create_tables(&db).await;
+    let fence = db.fence().await;
+    let mut runs = 0;
+    let make = || -> Job<'static, D::Db, (), anyhow::Error> {
+        runs += 1;
+        let has_fault = runs > 2;
+        job("relay", move |ctx| {
+            Box::pin(async move {
+                take::<D>(ctx).await?;
+                if !has_fault {
+                    ctx.execute(sqlx::query(AUDIT)).await?;
+                }
+                ctx.stopping().await;
+                Ok(())
+            })
+        })
+    };
+    let report = explore(&fence, async || set_up(&db).await, make, async || Ok(())).await.unwrap();
+    assert!(report.scenarios.contains(&(Fault::Crash, Point::Commit(1))), "{report:?}");
+    assert!(!report.scenarios.contains(&(Fault::Crash, Point::Commit(2))), "{report:?}");
 }
 
 async fn an_unreadable_table_is_named<D: TestDb>(db: D) {
