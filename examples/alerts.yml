@@ -1,4 +1,4 @@
-# Prometheus rules for fence. The first six use the gauges of `fence dashboard`, and the others
+# Prometheus rules for fence. The first seven use the gauges of `fence dashboard`, and the others
 # use the metrics of the replicas.
 #
 # `last_over_time` bridges missed scrapes and restarts. A job's counters start at zero when a
@@ -30,6 +30,12 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations: { summary: "No success since work was given up. See `fence jobs`." }
+
+      - alert: FenceNoJobs
+        expr: max by (fence) (last_over_time(fence_jobs[10m])) == 0
+        for: 10m
+        labels: { severity: page }
+        annotations: { summary: "The database has no job. Check that the scheduler is started." }
 
       - alert: FenceStatusUnknown
         expr: |

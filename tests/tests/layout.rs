@@ -12,6 +12,8 @@ mod examples;
 mod layers;
 #[path = "layout/links.rs"]
 mod links;
+#[path = "layout/log_lines.rs"]
+mod log_lines;
 #[path = "layout/manual.rs"]
 mod manual;
 #[path = "layout/pages.rs"]

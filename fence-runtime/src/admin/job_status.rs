@@ -122,6 +122,8 @@ impl Jobs {
                 .collect(),
             unfinished: if shown.is_listed { count(row.units) } else { 0 },
             requests: Vec::new(),
+            is_paused: self.is_paused || shown.work.paused_name.is_some(),
+            first_key: (row.units > 1).then(|| row.work_key.clone()),
         }
     }
 
@@ -215,6 +217,8 @@ impl Jobs {
                 .map(|it| count(it.work.row.units))
                 .sum(),
             requests: requests.map(Request::read).collect(),
+            is_paused: self.is_paused || judged.paused_name.is_some(),
+            first_key: None,
         }
     }
 }

@@ -12,6 +12,20 @@ pub struct Part {
     pub leases: u64,
 }
 
+#[cfg(feature = "dashboard")]
+impl Part {
+    /// The empty part with this word.
+    pub(crate) fn parse(word: &str) -> Result<Self, crate::base::error::Error> {
+        let is_unfinished = word == Health::GivenUp.word(1);
+        let health = if is_unfinished { Health::GivenUp } else { word.parse()? };
+        Ok(Self { health, word: health.word(is_unfinished.into()), leases: 0 })
+    }
+
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.word != self.health.word(0)
+    }
+}
+
 impl Counts {
     /// At least one part for each health, the most urgent first.
     #[doc(hidden)]

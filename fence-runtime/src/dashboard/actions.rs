@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::{
     Actor, Dashboard,
-    command::{self, Command},
+    command::{self, Command, Effect},
     handlers::{Failure, known_total},
     link::{Action, Link},
     pages::{self, Page, View, confirm::Facts},
@@ -40,24 +40,19 @@ pub(super) async fn act(
     actor: Option<Extension<Actor>>,
     Form(form): Form<Confirmation>,
 ) -> Response {
-    match dashboard.perform(&link, form, actor.map(|Extension(Actor(name))| name)).await {
-        Ok(next) => Redirect::to(&next.url()).into_response(),
-        Err(Failure(status, cause)) => {
-            let title = match status.is_server_error() {
-                true => "The action may or may not have taken effect",
-                false => "Nothing was changed",
-            };
-            let view = View { link: &link, has_actions: dashboard.has_actions };
-            (
-                status,
-                Html(
-                    Page::error(title, &cause, &link.subject())
-                        .render(view, dashboard.label.as_deref()),
-                ),
-            )
-                .into_response()
-        }
-    }
+    let reason = form.reason.clone();
+    let actor = actor.map(|Extension(Actor(name))| name);
+    let Failure(status, cause) = match dashboard.perform(&link, form, actor).await {
+        Ok(next) => return Redirect::to(&next.url()).into_response(),
+        Err(failure) => failure,
+    };
+    let page = if status.is_server_error() {
+        Page::unconfirmed(&cause, &reason, &link.subject())
+    } else {
+        Page::error("Nothing changed", &cause, &link.subject())
+    };
+    let view = View { link: &link, has_actions: dashboard.has_actions };
+    (status, Html(page.render(view, dashboard.label.as_deref()))).into_response()
 }
 
 impl Dashboard {
@@ -125,6 +120,10 @@ impl Dashboard {
             let message = "More work is unfinished than the form showed. Check the job again.";
             return Err(Failure(StatusCode::CONFLICT, message.into()));
         }
+        // Otherwise a pause would create a lease or job whose name is mistyped.
+        if matches!(action, Action::Pause | Action::Resume) {
+            self.admin.check_names(&link.selector()?).await?;
+        }
         let reason = match form.reason.trim() {
             "" => "from the dashboard".to_owned(),
             reason => reason.to_owned(),
@@ -143,10 +142,15 @@ impl Dashboard {
             actor,
         };
         // In a task, so that a closed tab does not separate an action from its history entry.
-        let notice = tokio::spawn(command::perform(self.admin.clone(), command))
+        let effect = tokio::spawn(command::perform(self.admin.clone(), command))
             .await
             .map_err(|error| Failure(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))??;
-        Ok(Link { done: Some(notice), ..link.subject() })
+        match effect {
+            Effect::Changed(notice, count) => {
+                Ok(Link { done: Some(notice), count, ..link.subject() })
+            }
+            Effect::Unchanged(why) => Err(Failure(StatusCode::CONFLICT, why)),
+        }
     }
 
     fn allowed(&self, link: &Link) -> Result<Action, Failure> {

@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
+use self::Effect::{Changed, Unchanged};
 use super::link::{Action, Notice};
 use crate::{
-    admin::{Admin, CancelOutcome, LeaseReport, Request, Revocation, Selector},
+    admin::{
+        Admin, CancelOutcome, LeaseReport, Obstacle, Request, Retried, Revocation, Selector,
+        WorkAction,
+    },
     base::{
         error::{Error, ErrorKind},
         model::lease::LeaseName,
+        text::sentence,
     },
 };
 
@@ -28,73 +33,125 @@ pub(super) struct Command {
     pub(super) actor: Option<String>,
 }
 
-pub(super) async fn perform(admin: Admin<()>, command: Command) -> Result<Notice, Error> {
-    let Command { action, lease, job, key, selector, shown, reason, actor } = &command;
-    let admin = actor.as_ref().map_or_else(|| admin.clone(), |it| admin.with_actor(it));
-    match (action, lease, job.as_deref()) {
-        (Action::Retry, _, Some(_)) => {
-            let retried = admin.retry(&selector.clone().with_failing(), reason, |_| ()).await?;
-            Ok(if !retried.obstacles.is_empty() {
-                Notice::NotRetried
-            } else if retried.requested == 0 && retried.already_due > 0 {
-                Notice::AlreadyDue
-            } else {
-                Notice::Retried
-            })
-        }
+/// What an action has done.
+pub(super) enum Effect {
+    /// With the number of units of work, or for a retirement of leases.
+    Changed(Notice, Option<u64>),
+    /// With the reason.
+    Unchanged(String),
+}
+
+pub(super) async fn perform(admin: Admin<()>, command: Command) -> Result<Effect, Error> {
+    let Command { action, lease, job, key, selector, reason, actor, .. } = &command;
+    let admin = &actor.as_ref().map_or_else(|| admin.clone(), |it| admin.with_actor(it));
+    Ok(match (action, lease, job.as_deref()) {
+        (Action::Retry, _, Some(_)) => retry(admin, &command).await?,
         (Action::Dismiss, _, Some(_)) => {
-            let count = admin.dismiss_selected(selector, reason, |_| ()).await?;
-            Ok(if count < *shown { Notice::PartlyDismissed } else { Notice::Dismissed })
-        }
-        (Action::Cancel, ..) => Ok(match admin.cancel(selector, REVOKE_TIMEOUT, reason).await {
-            Err(error) if error.is_unknown() => Notice::CancelDraining,
-            Err(error) => return Err(error),
-            Ok(all) if all.iter().any(|it| it.outcome == CancelOutcome::Completed) => {
-                Notice::CompletedFirst
+            match admin.dismiss_selected(selector, reason, |_| ()).await? {
+                0 => unchanged(admin, Action::Dismiss, selector).await,
+                count if count < command.shown => Changed(Notice::PartlyDismissed, Some(count)),
+                count => Changed(Notice::Dismissed, Some(count)),
             }
-            Ok(all) if (all.len() as u64) < (*shown).max(1) => Notice::PartlyCancelled,
-            Ok(_) => Notice::Cancelled,
-        }),
-        (Action::Pause, Some(lease), _) => admin.pause(lease, reason).await.and(Ok(Notice::Paused)),
-        (Action::Pause, None, Some(job)) => {
-            admin.pause_job(job, reason).await.and(Ok(Notice::JobPaused))
         }
-        (Action::Pause, None, None) => admin.pause_all(reason).await.and(Ok(Notice::JobPaused)),
-        (Action::Resume, Some(lease), _) => {
-            admin.resume(lease, reason).await.and(Ok(Notice::Resumed))
+        (Action::Cancel, ..) => cancel(admin, &command).await?,
+        (Action::Pause | Action::Resume, lease, job) => {
+            let is_pause = *action == Action::Pause;
+            let has_changed = admin.set_paused(lease.as_ref(), job, is_pause, reason).await?;
+            match (has_changed, is_pause, lease) {
+                (false, true, _) => Unchanged("It is already paused for that reason.".into()),
+                (false, false, _) => Unchanged("That pause has already ended.".into()),
+                (true, true, Some(_)) => Changed(Notice::Paused, None),
+                (true, true, None) => Changed(Notice::JobPaused, None),
+                (true, false, Some(_)) => Changed(Notice::Resumed, None),
+                (true, false, None) => Changed(Notice::JobResumed, None),
+            }
         }
-        (Action::Resume, None, Some(job)) => {
-            admin.resume_job(job, reason).await.and(Ok(Notice::JobResumed))
-        }
-        (Action::Resume, None, None) => admin.resume_all(reason).await.and(Ok(Notice::JobResumed)),
-        (Action::Retire, Some(lease), job) => {
-            admin.retire(lease, job, reason).await.and(Ok(Notice::Retired))
-        }
-        (Action::Retire, None, Some(_)) => {
-            let count = admin.retire_selected(selector, reason, |_| ()).await?;
-            Ok(if count == 0 { Notice::NotRetired } else { Notice::Retired })
+        (Action::Retire, lease, job) => {
+            let leases = match lease {
+                Some(lease) => admin.try_retire(lease, job, reason).await?.into(),
+                None => admin.retire_selected(selector, reason, |_| ()).await?,
+            };
+            match leases {
+                0 => Unchanged("The job is already retired, or has a later name.".into()),
+                leases => Changed(Notice::Retired, Some(leases)),
+            }
         }
         (Action::Trigger, Some(lease), job) => {
             let before = admin.lease(lease).await?;
-            Ok(requested(&admin.trigger(lease, job, reason).await?, before))
+            requested(&admin.trigger(lease, job, reason).await?, before)
         }
         (Action::Rerun, Some(lease), job) => {
             let before = admin.lease(lease).await?;
-            Ok(requested(&admin.rerun(lease, job, key, reason).await?, before))
+            requested(&admin.rerun(lease, job, key, reason).await?, before)
         }
         (Action::Revoke, Some(lease), _) => {
             match admin.revoke(lease, REVOKE_TIMEOUT, reason).await? {
-                Revocation::Complete { .. } => Ok(Notice::Revoked),
-                Revocation::Draining { .. } => Ok(Notice::Draining),
+                Revocation::Complete { .. } => Changed(Notice::Revoked, None),
+                Revocation::Draining { .. } => Changed(Notice::Draining, None),
             }
         }
-        _ => Err(Error::new(ErrorKind::Config, "this action needs a lease or a job")),
-    }
+        _ => return Err(Error::new(ErrorKind::Config, "this action needs a lease or a job")),
+    })
 }
 
-fn requested(request: &Request, before: Option<LeaseReport>) -> Notice {
-    if before.is_some_and(|lease| lease.is_running(request)) {
-        return Notice::AlreadyRunning;
+async fn retry(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
+    let Command { selector, reason, .. } = command;
+    let retried = admin.retry(&selector.clone().with_failing(), reason, |_| ()).await?;
+    let Retried { requested, already_pending, already_due, obstacles } = &retried;
+    Ok(match (*requested, obstacles.first_key_value()) {
+        (1.., None) => Changed(Notice::Retried, Some(*requested)),
+        (1.., Some(_)) => Changed(Notice::NotRetried, Some(*requested)),
+        // Without a scheduler, the retry of one unit lets the service's own `run` start it.
+        (0, Some((Obstacle::Once, _))) if command.lease.is_some() && !command.key.is_empty() => {
+            Changed(Notice::RunAllowed, None)
+        }
+        _ if *already_pending > 0 => Unchanged("A retry is already pending.".into()),
+        _ if *already_due > 0 => Unchanged("The next attempt is already running or due.".into()),
+        (0, Some((obstacle, _))) => Unchanged(format!("That work {}.", obstacle.advice())),
+        (0, None) => unchanged(admin, Action::Retry, selector).await,
+    })
+}
+
+async fn cancel(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
+    let Command { selector, shown, reason, .. } = command;
+    let all = match admin.cancel(selector, REVOKE_TIMEOUT, reason).await {
+        Err(error) if error.is_unknown() => return Ok(Changed(Notice::CancelDraining, None)),
+        all => all?,
+    };
+    let completed = all.iter().filter(|it| it.outcome == CancelOutcome::Completed).count();
+    let earlier = all.iter().filter(|it| it.was_cancelled).count();
+    Ok(match (all.len() - completed - earlier) as u64 {
+        0 if completed > 0 => Unchanged("That work was completed first, and is done.".into()),
+        0 if earlier > 0 => Unchanged("That work was already cancelled.".into()),
+        0 => Unchanged("That work has ended, or has started or ended an attempt meanwhile.".into()),
+        count if completed > 0 => Changed(Notice::CompletedFirst, Some(count)),
+        count if count < *shown => Changed(Notice::PartlyCancelled, Some(count)),
+        count => Changed(Notice::Cancelled, Some(count)),
+    })
+}
+
+/// For a retry or a dismissal that has found no work.
+async fn unchanged(admin: &Admin<()>, action: Action, selector: &Selector) -> Effect {
+    let (action, why) = match action {
+        Action::Retry => (WorkAction::Retry, "No selected work is unfinished or failing."),
+        _ => (WorkAction::Dismiss, "That work is running, or is no longer unfinished."),
+    };
+    // The action has its result already, so an error here must not change that.
+    let advice = admin.advice(action, selector).await.unwrap_or_default();
+    let advice = advice.iter().map(|advice| format!(" {}.", sentence(advice)));
+    Unchanged(why.to_owned() + &String::from_iter(advice))
+}
+
+fn requested(request: &Request, before: Option<LeaseReport>) -> Effect {
+    match before {
+        Some(lease) if lease.is_running(request) => Unchanged(
+            "An earlier request for this run has already started, so no further run follows. \
+             Repeat the action after that run has ended."
+                .into(),
+        ),
+        Some(lease) if lease.is_due(request) => {
+            Unchanged("A request for this run is already pending.".into())
+        }
+        _ => Changed(Notice::Requested, None),
     }
-    Notice::Requested
 }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     admin::{
-        Health, HistoryOutcome, HistoryQuery, JobStatus, JobsPage, LeaseReport, Selector,
+        Health, HistoryOutcome, HistoryQuery, JobStatus, JobsPage, LeaseReport, Part, Selector,
         StatusQuery,
         bounded_history::{BoundedHistory, DEPTH},
     },
@@ -30,6 +30,8 @@ use crate::{
 const TARGET: &str = "fence_runtime::dashboard";
 /// For all queries of a page together. The script's timeout is longer.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many paused leases the page of a job names.
+const PAUSES_SHOWN: usize = 3;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) struct Failure(pub(super) StatusCode, pub(super) String);
@@ -107,7 +109,13 @@ impl Dashboard {
         if jobs.jobs.iter().any(|it| it.health <= Health::Failing && it.open_work > 0) {
             failing = self.admin.count_failing(&selector.clone().with_failing()).await?;
         }
+        let mut paused = None;
+        if jobs.jobs.iter().any(|it| it.with_pause > 0) {
+            let query = StatusQuery::new().job(job).paused().limit(PAUSES_SHOWN);
+            paused = Some(self.admin.status(&query).await?);
+        }
         Ok(pages::job::Facts {
+            paused,
             periods: self.admin.recent_periods(job).await?,
             work: self.admin.summarize(&selector, known_total(link, &jobs)).await?,
             failing,
@@ -164,23 +172,27 @@ impl Dashboard {
         let Link { search, health, after, job, .. } = view.link;
         let search = search.as_deref().unwrap_or_default().trim();
         let query = job.iter().fold(StatusQuery::new().search(search), StatusQuery::job);
-        let only = health.as_deref().map(str::parse).transpose()?;
+        let mut only = health.as_deref().map(Part::parse).transpose()?;
         let query = after.iter().fold(query, StatusQuery::after).health(Health::ALL);
-        let (counts, status) = match only {
+        let (counts, status) = match &only {
             // The tiles count all leases, and this tab lists the paused ones of any health.
-            Some(Health::Paused) => {
+            Some(part) if part.health == Health::Paused => {
                 (self.admin.counts(&query).await?, self.admin.status(&query.paused()).await?)
             }
-            Some(only) => self.admin.counted_status(&query.health(&[only])).await?,
+            Some(part) => self.admin.counted_status(&query.part(part)).await?,
             None => self.admin.counted_status(&query).await?,
         };
+        if let Some(part) = &mut only {
+            part.leases =
+                counts.parts().iter().find(|it| it.word == part.word).map_or(0, |it| it.leases);
+        }
         let mut jobs = None;
         if !search.is_empty() && job.is_none() && after.is_none() {
             let matches = |job: &String| job.to_lowercase().contains(&search.to_lowercase());
             let found = jobs.insert(self.admin.jobs(&Selector::all().named_jobs()).await?);
             found.jobs.retain(|it| it.job.as_ref().is_some_and(matches));
         }
-        Ok(pages::leases::page(view, &counts, &status, jobs.as_ref()))
+        Ok(pages::leases::page(view, &counts, only.as_ref(), &status, jobs.as_ref()))
     }
 
     /// Rejects an unknown job. The page has no row for one that only the history knows.

@@ -17,11 +17,13 @@ pub(super) struct Link {
     pub(super) history: Option<Entries>,
     /// A date in UTC that limits the history.
     pub(super) day: Option<String>,
-    /// This, `search` or `after` selects the list of leases.
+    /// The word of a tile. This, `search` or `after` selects the list of leases.
     pub(super) health: Option<String>,
     pub(super) search: Option<String>,
     /// The cursor of a later page.
     pub(super) after: Option<String>,
+    /// The number of that page, from 2.
+    pub(super) page: Option<u32>,
     /// GET shows the action's confirmation, POST performs it.
     pub(super) action: Option<Action>,
     /// Without a lease, this selects the job on all its leases.
@@ -31,6 +33,8 @@ pub(super) struct Link {
     pub(super) all: Option<bool>,
     /// The result of the action that redirected here. No free text, because anyone can write a URL.
     pub(super) done: Option<Notice>,
+    /// The units of work, or for a retirement the leases, that this action has changed.
+    pub(super) count: Option<u64>,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize, PartialEq)]
@@ -60,16 +64,14 @@ pub(crate) enum Notice {
     Paused,
     Resumed,
     Requested,
-    AlreadyRunning,
     Revoked,
     Draining,
     Retired,
-    NotRetired,
     JobPaused,
     JobResumed,
     Retried,
-    AlreadyDue,
     NotRetried,
+    RunAllowed,
     Dismissed,
     PartlyDismissed,
     Cancelled,
@@ -116,7 +118,21 @@ impl Link {
 
     /// The first page with the same filters.
     pub(super) fn first_page(&self) -> Self {
-        Self { after: None, done: None, ..self.clone() }
+        Self { after: None, page: None, done: None, count: None, ..self.clone() }
+    }
+
+    pub(super) fn next_page(&self, cursor: &str) -> Self {
+        let page = Some(self.page_number().saturating_add(1));
+        Self { after: Some(cursor.to_owned()), page, ..self.first_page() }
+    }
+
+    pub(super) fn page_number(&self) -> u32 {
+        self.after.as_ref().map_or(1, |_| self.page.unwrap_or(2))
+    }
+
+    /// The pause of the job with this name. The empty name stands for all jobs.
+    pub(super) fn pause_of(job: &str) -> Self {
+        if job.is_empty() { Self { all: Some(true), ..Self::default() } } else { Self::job(job) }
     }
 
     pub(super) fn url(&self) -> String {

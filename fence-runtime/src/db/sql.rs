@@ -94,7 +94,8 @@ pub trait Sql: fmt::Debug + Send + Sync {
     fn force_index(&self, _index: &str) -> String {
         String::new()
     }
-    /// The message for a table whose rows a policy may hide from this user.
+    /// Why this connection may not see the real rows: a policy hides some from this user, or the
+    /// database's file was deleted.
     async fn hidden_rows(&self, _: &mut Conn, _: &Tables) -> sqlx::Result<Option<String>> {
         Ok(None)
     }

@@ -120,6 +120,8 @@ pub struct NotDue {
     pub due_in: Option<Duration>,
     /// Whether the current work is given up or dismissed.
     pub is_given_up: bool,
+    /// What the work waits for, and what would start it now.
+    pub(crate) advice: Option<String>,
 }
 
 /// The generations of a run that was skipped as outdated.
@@ -294,11 +296,7 @@ impl fmt::Display for NotDue {
         if let Some(time) = self.due_in {
             write!(f, "; the next run is due in {time:.0?}")?;
         }
-        f.write_str(if self.is_given_up {
-            ". To start it, use `fence retry` or `fence rerun`"
-        } else {
-            ". To end a delay, use `fence retry LEASE --key KEY`"
-        })
+        self.advice.iter().try_for_each(|advice| write!(f, ". {advice}"))
     }
 }
 

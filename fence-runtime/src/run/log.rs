@@ -84,10 +84,17 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
         (_, WorkEnd::Postponed(delay)) => {
             log!(info, "the job has postponed its work for {delay:?}");
         }
+        _ if verdict.report == Report::Dropped => {
+            let after = if run.lease.is_released() { AFTER_COMPLETION } else { "before its end" };
+            log!(
+                warn,
+                "the job was interrupted by the end of the shutdown's grace period, {after}"
+            );
+        }
         (_, WorkEnd::Interrupted) if run.lease.is_released() => {
             log!(warn, "the job has failed while the service stops, {AFTER_COMPLETION}{advice}");
         }
-        (_, WorkEnd::Interrupted) if verdict.report != Report::Dropped => {
+        (_, WorkEnd::Interrupted) => {
             log!(warn, "the job has failed while the service stops{advice}");
         }
         _ if run.lease.is_released() => {
@@ -146,6 +153,7 @@ pub(super) fn given_up(
     Some(Expected {
         event,
         error,
+        is_repeat: attempt.changes.follows_failure || attempt.changes.gives_up(),
         span: span.clone(),
         reporting: run.reporting.clone(),
         telemetry: run.telemetry().clone(),

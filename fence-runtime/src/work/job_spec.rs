@@ -226,7 +226,7 @@ impl JobSpec {
             let schedule = row.and_then(|row| row.schedule.as_deref());
             period.keep_local_times(previous_key, work_key.as_deref(), schedule)
         });
-        let number = attempts.zip(row).map(|(all, row)| all.saturating_sub(row.unnumbered()));
+        let number = attempts.filter(|_| row.is_some());
         let is_first_try = row.is_some_and(|row| {
             row.counted_attempts() == 1
                 && (row.kind != WorkKind::Once || row.first_due_at.is_none())

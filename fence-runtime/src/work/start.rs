@@ -155,7 +155,12 @@ impl Start<'_> {
             if self.outdated_plans >= MOST_PLANS || self.job.scheduling.request.is_some() {
                 let lease = self.job.name.clone();
                 let due_in = Some(Duration::ZERO);
-                return Err(RunError::NotDue(NotDue { lease, due_in, is_given_up: false }));
+                return Err(RunError::NotDue(NotDue {
+                    lease,
+                    due_in,
+                    is_given_up: false,
+                    advice: None,
+                }));
             }
         }
         self.acquisition.after_refusal(refusal, floor).await
@@ -186,6 +191,7 @@ fn follow(
             lease: job.name.clone(),
             due_in: until.map(|until| Duration::from_micros(until.abs_diff(snapshot.now))),
             is_given_up: why == Idle::GivenUp,
+            advice: snapshot.advice_on_waiting(job.policy.schedule.is_some(), until),
         })),
     })
 }

@@ -154,10 +154,12 @@ pub(super) fn log_changes(
     telemetry: &Telemetry,
 ) {
     log_skips(lease, job, &changes.skips, is_paused, telemetry);
+    let mut is_repeat = changes.follows_failure;
     for Skip { key, why, .. } in changes.skips.iter().filter(|skip| skip.attempts > 0) {
         for (_, row) in changes.work.iter().filter(|it| it.1.work_key == *key) {
             let event = given_up_event(lease, row, why);
-            event.log(&event.error, telemetry);
+            event.log(&event.error, is_repeat, telemetry);
+            is_repeat = true;
             // A request for it is still pending otherwise.
             if !row.is_open() {
                 reporting.given_up(event);
@@ -211,12 +213,11 @@ pub(super) fn log_changes(
 
 /// `row` has the outcome of the last attempt.
 pub(crate) fn given_up_event(lease: &LeaseName, row: &WorkRow, reason: &str) -> GivenUp {
-    let attempt = row.attempts.saturating_sub(row.unnumbered());
     GivenUp {
         job: row.job.clone(),
         lease: lease.clone(),
         work_key: row.public_key().map(str::to_owned),
-        attempt: attempt.try_into().unwrap_or(u32::MAX),
+        attempt: row.attempts.try_into().unwrap_or(u32::MAX),
         error: row.outcome.clone().unwrap_or_default(),
         reason: reason.to_owned(),
         is_required: row.required,

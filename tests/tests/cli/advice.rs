@@ -23,9 +23,9 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
 
     let wake = "is postponed. To start it, use `fence retry payout --key pay -m REASON`";
     let stop = "is postponed. To stop it for good, use `fence cancel payout pay -m REASON`";
-    fence(url, "retry --job pay_out -y -m why", 0).has(&["Nothing was requested", wake]);
+    fence(url, "retry --job pay_out -y -m why", 0).has(&["Nothing changed", wake]);
     fence(url, "trigger payout -m why", 2).has(&["`fence retry LEASE --key KEY`"]);
-    fence(url, "dismiss payout -y -m why", 0).has(&["Dismissed 0", stop]);
+    fence(url, "dismiss payout -y -m why", 0).has(&["Nothing changed", stop]);
     fence(url, "dismiss payout pay -y -m why", 2).has(&["not listed", stop]);
     fence(url, "revoke payout -y -m why", 0).has(&["no run held", stop]);
     fence(url, "rerun payout pay -y -m why", 2).has(&[wake]);
@@ -44,7 +44,7 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
         fence(url, &format!("{command} -y -m why"), code).has(&["`fence pause payout -m REASON`"]);
     }
     fence(url, "retire payout -m why", 0)
-        .has(&["Nothing was retired", "`fence pause payout -m REASON`"]);
+        .has(&["Nothing changed", "`fence pause payout -m REASON`"]);
 }
 
 async fn jobs_shows_the_latest_failure<D: TestDb>(db: D) {

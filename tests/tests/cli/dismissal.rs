@@ -63,7 +63,7 @@ impl<D: TestDb> Payout<D> {
         payout.is_open.store(true, SeqCst);
 
         // Neither the service nor a command without the key starts it.
-        fence(db.url(), "retry payout -y -m why", 0).has(&["Nothing was requested"]);
+        fence(db.url(), "retry payout -y -m why", 0).has(&["Nothing changed"]);
         payout.settle().await;
         match payout.service.run(payout.job()).await.unwrap_err() {
             RunError::Fence(error) if key == "pay" => {
@@ -213,6 +213,6 @@ async fn resume_names_the_former_name_that_is_paused<D: TestDb>(db: D) {
     for name in ["another --force", "bill"] {
         fence(db.url(), &format!("pause --job {name} -m why"), 0);
     }
-    fence(db.url(), "resume --job charge -m why", 0).has(&["`fence resume --job bill`"]);
+    fence(db.url(), "resume --job charge -m why", 0).has(&["`fence resume --job bill -m REASON`"]);
     fence(db.url(), "resume --job bill -m why", 0).lacks("warning");
 }

@@ -31,4 +31,5 @@ mod setup;
 mod slow_reports;
 mod support;
 mod uninstall;
+mod verdict;
 mod wording;

@@ -181,7 +181,7 @@ impl Facts {
             run.end == End::Crashes && self.generations.iter().any(|at| held.contains(at))
         };
         let counted = failures - same().filter(is_interrupted).count() as u32;
-        ensure!(counted < most && *attempt <= setup.max_attempts, "{key} had too many attempts");
+        ensure!(counted < most && *attempt <= most, "{key} had too many attempts");
         let closed = count(&[End::GivesUp, End::IsCancelled]) as usize;
         ensure!(closed <= requests().count(), "{key} ran after it was given up or cancelled");
         let delay = POSTPONEMENT.as_secs().cast_signed();

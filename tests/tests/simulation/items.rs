@@ -141,7 +141,7 @@ async fn finished_items_leave_no_state_and_no_noise<D: Settable>(db: D) {
     assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_work").await, 0);
     let lines = log::here().into_iter().skip(earlier).filter(|it| it.level <= tracing::Level::INFO);
     let mut lines = Vec::from_iter(lines.map(|it| it.message));
-    lines.retain(|it| !["lease acquired", "the job has succeeded"].contains(&&**it));
+    lines.retain(|it| it != "the job has succeeded");
     // The done items stayed in the list for several reloads, which is logged once.
     assert!(matches!(&*lines, [line] if line.contains("items are done")), "{lines:?}");
 }

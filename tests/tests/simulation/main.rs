@@ -28,6 +28,7 @@ mod history;
 mod items;
 mod jobs;
 mod late_commits;
+mod log_lines;
 mod on_time;
 mod operator;
 mod outages;

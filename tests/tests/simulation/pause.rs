@@ -57,7 +57,11 @@ async fn the_acquire_checks_the_pause<D: Settable>(db: D) {
     assert_eq!(admin.counts(&StatusQuery::new()).await.unwrap().total, 2);
     let entries = admin.history(&HistoryQuery::new().job("größe")).await.unwrap().entries;
     let outcomes = Vec::from_iter(entries.iter().map(|it| it.outcome));
-    assert_eq!(outcomes, [HistoryOutcome::Resumed, HistoryOutcome::Paused]);
+    assert_eq!(
+        outcomes,
+        [HistoryOutcome::Resumed, HistoryOutcome::Paused].repeat(2),
+        "its own, and that of all"
+    );
 }
 
 async fn a_batch_checks_a_pause_that_no_poll_has_seen<D: Settable>(db: D) {

@@ -152,7 +152,7 @@ async fn rejected_jobs_show_their_errors<D: Settable>(db: D) {
         ("shared", "due at the same local time"),
     ] {
         let (health, cause) = service.status(lease).await;
-        assert!(health == Health::Failing && cause.starts_with("rejected"), "{lease}: {cause}");
+        assert!(health == Health::Overdue && cause.starts_with("rejected"), "{lease}: {cause}");
         assert!(cause.contains(part), "{cause}");
     }
     assert!(service.status("leaves").await.1.starts_with("retired"));
@@ -220,7 +220,7 @@ async fn a_replica_that_runs_a_job_clears_its_rejection<D: Settable>(db: D) {
     let mut valid = service.scheduler().job(|| service.job(LEASE, daily())).stepped();
     valid.step().await;
     service.work(&Work::cron("0 2 * * *", "Mars")).await;
-    assert_eq!(service.status(LEASE).await.0, Health::Failing);
+    assert_eq!(service.status(LEASE).await.0, Health::Overdue);
     valid.step().await;
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }

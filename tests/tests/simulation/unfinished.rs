@@ -227,7 +227,7 @@ async fn starts_decides_what_is_due<D: Settable>(db: D) {
     }
     service.work(&work.starts("next week")).await;
     let (health, cause) = service.status(LEASE).await;
-    assert!(health == Health::Failing && cause.contains("\"next week\") is not a time"), "{cause}");
+    assert!(health == Health::Overdue && cause.contains("\"next week\") is not a time"), "{cause}");
 }
 
 async fn start_within_passes_over_late_work<D: Settable>(db: D) {

@@ -31,6 +31,8 @@ fn cases() -> Vec<Value> {
             "0+0x2 1+0x3 0+0x7 1+0x4 stale 1+0x5 0+0x9",
             &[(5, false), (10, false), (20, true), (25, true), (30, false)],
         ),
+        // The first job is scheduled late.
+        case("FenceNoJobs", "fence_jobs", "0+0x19 1+0x20", &[(5, false), (15, true), (25, false)]),
         // A restart of the dashboard, and then its end.
         case(
             "FenceStatusUnknown",

@@ -57,6 +57,33 @@ pub(crate) fn record(tables: &Tables, action: Action) -> Write {
     Write { sql: List::text(insert(tables, &[action], "1 = 1")), decode: |_| Ok(()) }
 }
 
+/// Pauses or resumes the action's lease, and records the action if that is a change. The result is
+/// whether it is recorded, now or by an earlier try. There is none if the lease has no row.
+pub(crate) fn set_pause(tables: &Tables, action: &Action) -> Write<Option<bool>> {
+    let dialect = tables.dialect;
+    let leases = tables.leases();
+    let is_row = format!("lease_name = {}", dialect.key(action.lease.as_str()));
+    let reason = (action.kind == HistoryOutcome::Paused).then_some(Note(&action.reason));
+    let reason = dialect.literal(&values!(reason: reason)["reason"]);
+    let [old, new] = ["paused", &reason].map(|it| dialect.bytewise(&format!("COALESCE({it}, '')")));
+    let set = |value: &str| {
+        let primary = dialect.force_index("PRIMARY");
+        format!("UPDATE {leases}{primary} SET paused = {value} WHERE {is_row}")
+    };
+    let is_change = format!("EXISTS (SELECT 1 FROM {leases} WHERE {is_row} AND {old} <> {new})");
+    // The first statement locks the row, so that of two equal actions only one is recorded.
+    let sql = List::text(set("paused"))
+        .and_text(insert(tables, std::slice::from_ref(action), &is_change))
+        .and_text(set(&reason))
+        .and_text(format!(
+            "SELECT (SELECT COUNT(*) FROM {} h WHERE {}) AS recorded FROM {leases} WHERE {is_row}",
+            tables.history(),
+            action.is_entry(dialect)
+        ));
+    // PostgreSQL's durable transaction returns a row of its own.
+    Write { sql: sql.durable(true), decode: |row| Ok(row.int("recorded").ok().map(|it| it > 0)) }
+}
+
 /// Whether a job has had this name on this lease, or on any.
 pub(crate) fn find_job(tables: &Tables, lease: Option<&LeaseName>, job: &str) -> Select<()> {
     let lease =

@@ -13,6 +13,7 @@ pub(crate) struct FailedWork {
     /// While it is running, that of its lease's previous run, which may have been of other work.
     pub(crate) error: String,
     pub(crate) is_running: bool,
+    pub(crate) is_paused: bool,
     pub(crate) retry_at: Option<i64>,
     /// When the next occurrence of its schedule may start.
     pub(crate) next_start: Option<i64>,
@@ -49,11 +50,13 @@ pub(crate) fn of_jobs(
         is_failure(&outcome),
         is_shown(tables)
     );
+    let is_paused = health::is_paused(tables, clock, "w");
     let next_start =
         format!("CASE WHEN s.state = 'active' THEN {} END", delays::next_start(tables, clock));
     let sql = format!(
         "SELECT {}, {outcome} AS outcome, {retry_at} AS retry_at, {} AS next_start, \
-            CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running FROM {from} \
+            CASE WHEN {is_running} THEN 1 ELSE 0 END AS is_running, \
+            CASE WHEN {is_paused} THEN 1 ELSE 0 END AS is_paused FROM {from} \
          JOIN ({ranked}) r ON r.lease_name = w.lease_name AND r.work_key = w.work_key \
          WHERE r.place = 1 LIMIT {limit}",
         WorkRow::selected(),
@@ -66,6 +69,7 @@ pub(crate) fn of_jobs(
                 row: WorkRow::decode(row)?,
                 error: row.opt_text("outcome")?.unwrap_or_default(),
                 is_running: row.int("is_running")? != 0,
+                is_paused: row.int("is_paused")? != 0,
                 retry_at: row.opt_int("retry_at")?,
                 next_start: row.opt_int("next_start")?,
             })

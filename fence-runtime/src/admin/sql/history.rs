@@ -1,7 +1,9 @@
 //! Pages of the history. Its indexes serve time and lease; other filters scan along them.
 
-use super::{Select, Tables, columns, health::Clock, join, starts_with, status::NameFilter};
-use crate::base::model::status_names::HistoryOutcome;
+use super::{
+    Select, Tables, any_of, by_key, columns, health::Clock, join, starts_with, status::NameFilter,
+};
+use crate::base::model::{pauses::RULE, status_names::HistoryOutcome};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
@@ -14,6 +16,8 @@ pub(crate) struct Filter {
     pub(crate) since: Option<i64>,
     pub(crate) until: Option<i64>,
     pub(crate) before: Option<Position>,
+    /// `job` also matches the pauses of that job's leases, and of everything.
+    pub(crate) with_pauses: bool,
 }
 
 /// An entry's place in the order of the history.
@@ -49,11 +53,15 @@ impl Filter {
 
     /// The range of an index, to follow `FROM`.
     fn range(&self, tables: &Tables) -> String {
+        let lease = self.lease.as_ref().map(|it| tables.dialect.key(it));
+        self.range_of(tables, lease.map(|lease| format!("h.lease_name = {lease}")))
+    }
+
+    /// The same with this condition on the lease.
+    fn range_of(&self, tables: &Tables, leases: Option<String>) -> String {
         let cursor = self.before.as_ref().map(|it| it.started_at.saturating_add(1));
-        let (index, lease) = match &self.lease {
-            Some(lease) => {
-                ("by_lease", format!(" AND h.lease_name = {}", tables.dialect.key(lease)))
-            }
+        let (index, lease) = match leases {
+            Some(leases) => ("by_lease", format!(" AND {leases}")),
             None => ("by_time", String::new()),
         };
         format!(
@@ -124,12 +132,64 @@ pub(crate) fn entries(
     now: i64,
     limit: usize,
 ) -> Select<HistoryRow> {
+    select(tables, filter.range(tables), filter, now, limit)
+}
+
+/// The entries that have paused or resumed a job of this lease, or everything.
+pub(crate) fn job_pauses(
+    tables: &Tables,
+    lease: &str,
+    filter: &Filter,
+    now: i64,
+    limit: usize,
+) -> Select<HistoryRow> {
+    let dialect = tables.dialect;
+    let is_rule = starts_with(dialect, "h.lease_name", RULE);
+    let has_job = has_job(tables, &dialect.key(lease), "h.job");
+    let range = filter.range_of(tables, Some(format!("{is_rule} AND (h.job = '' OR {has_job})")));
+    select(tables, range, &Filter { lease: None, ..filter.clone() }, now, limit)
+}
+
+/// The run that has held the lease before this one.
+#[cfg(feature = "dashboard")]
+pub(crate) fn run_before(tables: &Tables, run: &Position, now: i64) -> Select<HistoryRow> {
+    let filter =
+        Filter { lease: Some(run.lease.clone()), before: Some(run.clone()), ..Filter::default() };
+    select(tables, format!("{} AND h.fence_token > 0", filter.range(tables)), &filter, now, 1)
+}
+
+/// Whether the job has a schedule or stored work on the lease.
+fn has_job(tables: &Tables, lease: &str, job: &str) -> String {
+    any_of([tables.names(), tables.work()].into_iter().map(|table| {
+        let table = by_key(tables.dialect, table, "j");
+        format!("EXISTS (SELECT 1 FROM {table} WHERE j.lease_name = {lease} AND j.job = {job})")
+    }))
+}
+
+fn select(
+    tables: &Tables,
+    range: String,
+    filter: &Filter,
+    now: i64,
+    limit: usize,
+) -> Select<HistoryRow> {
     let dialect = tables.dialect;
     let (outcome, ended_at) = ending(tables, now);
-    let mut tests = vec![filter.range(tables)];
-    for (column, value) in
-        [("job", &filter.job), ("work_key", &filter.work_key), ("request_id", &filter.request_id)]
-    {
+    let mut tests = vec![range];
+    if let Some(job) = &filter.job {
+        let job = dialect.key(job);
+        let mut is_match = vec![format!("h.job = {job}")];
+        if filter.with_pauses {
+            is_match.push(format!(
+                "CASE WHEN h.job = '' AND h.outcome IN ('paused', 'resumed') \
+                 THEN h.lease_name = {} OR {} END",
+                dialect.key(RULE),
+                has_job(tables, "h.lease_name", &job)
+            ));
+        }
+        tests.push(any_of(is_match.into_iter()));
+    }
+    for (column, value) in [("work_key", &filter.work_key), ("request_id", &filter.request_id)] {
         tests.extend(value.iter().map(|value| format!("h.{column} = {}", dialect.key(value))));
     }
     tests.extend(filter.work_key_prefix.iter().map(|it| starts_with(dialect, "h.work_key", it)));

@@ -98,13 +98,16 @@ pub(crate) fn by_health(
     clock: &Clock,
     filter: &NameFilter,
     wanted: &[Health],
+    has_unfinished: Option<bool>,
     after: Option<Rank<'_>>,
     limit: usize,
 ) -> Select<(Option<Health>, String)> {
     let healthy = if wanted.contains(&Health::Ok) { Healthy::List } else { Healthy::Omit };
+    let listed = has_unfinished.map(|it| format!(" AND r.is_listed = {}", u8::from(it)));
+    let listed = listed.unwrap_or_default();
     let sql = format!(
         "SELECT r.health AS health, r.lease_name AS name FROM ({}) r \
-         WHERE r.health IN ({}) AND {} ORDER BY 1, 2 LIMIT {limit}",
+         WHERE r.health IN ({}){listed} AND {} ORDER BY 1, 2 LIMIT {limit}",
         ranked(tables, clock, filter, healthy),
         join(wanted.iter().map(|health| (*health as u8).to_string())),
         is_after(tables.dialect, after)

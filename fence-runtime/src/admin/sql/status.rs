@@ -45,7 +45,7 @@ pub(crate) fn pauses(tables: &Tables) -> Select<(String, String)> {
     Select { sql, decode: |row| Ok((row.text("name")?, row.text("reason")?)) }
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct NameFilter {
     pub(crate) prefix: String,
     pub(crate) search: String,

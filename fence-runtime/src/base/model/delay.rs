@@ -44,11 +44,16 @@ pub(crate) fn describe(delay: i64) -> String {
 /// Why a request for a period is refused until `time`. The text follows the period's name. A period
 /// that is not open, such as a cancelled one, does not start then.
 pub(crate) fn refusal(time: i64, is_open: bool) -> String {
-    let seconds = time.saturating_add(SECOND - 1) / SECOND;
-    let time = date_time::format(seconds, "Z").unwrap_or_else(|| "an invalid time".to_owned());
+    let time = format_time(time);
     if is_open {
         format!("waits for the job's `delay`, and cannot start before {time}")
     } else {
         format!("will not run by itself. Repeat the request after {time}, when its `delay` ends")
     }
+}
+
+/// The first whole second at or after this time, in UTC.
+pub(crate) fn format_time(micros: i64) -> String {
+    let seconds = micros.saturating_add(SECOND - 1) / SECOND;
+    date_time::format(seconds, "Z").unwrap_or_else(|| "an invalid time".to_owned())
 }

@@ -67,7 +67,8 @@ named! {
         /// [conflict](crate::Admin::dismiss_conflicts) lasts until it is fixed, also during a
         /// pause. A continuous job that kept failing must run for a minute.
         Overdue = "overdue",
-        /// An attempt failed or was lost and no retry has succeeded yet, or the job is invalid.
+        /// An attempt failed or was lost and no retry has succeeded yet, or a paused job is
+        /// invalid.
         ///
         /// That includes one lost run of a period that is not required, while the next period runs.
         /// Work with steps stops failing when a retry commits a new step or batch.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tokio::{runtime::Handle, sync::watch};
-use tracing::{Span, error};
+use tracing::{Span, error, warn};
 
 use super::{Telemetry, mark_failed, reporting::Reporting};
 use crate::base::model::lease::LeaseName;
@@ -40,15 +40,24 @@ pub struct GivenUp {
 }
 
 impl GivenUp {
-    /// `error` is the event's, or a longer text of it.
-    pub(crate) fn log(&self, error: &str, telemetry: &Telemetry) {
+    /// `error` is the event's, or a longer text of it. `is_repeat`: the schedule has already given
+    /// up a period since its last success. Unless the work is required, that needs no second alert.
+    pub(crate) fn log(&self, error: &str, is_repeat: bool, telemetry: &Telemetry) {
         let Self { job, lease, work_key, attempt, reason, is_required, .. } = self;
         telemetry.gave_up(&job.as_str().into());
-        error!(
-            target: "fence_runtime::schedule",
-            %lease, job, work_key, attempt, attempts = attempt, required = is_required, error,
-            "work given up: {reason}"
-        );
+        macro_rules! log {
+            ($level:ident, $($message:tt)+) => {
+                $level!(
+                    target: "fence_runtime::schedule", %lease, job, work_key, attempt,
+                    attempts = attempt, required = is_required, error, $($message)+
+                )
+            };
+        }
+        if is_repeat && !is_required {
+            log!(warn, "work given up again: {reason}");
+        } else {
+            log!(error, "work given up: {reason}");
+        }
     }
 }
 
@@ -58,6 +67,8 @@ pub(crate) struct Expected {
     pub(crate) event: GivenUp,
     /// A longer text of the event's error.
     pub(crate) error: String,
+    /// See [`GivenUp::log`].
+    pub(crate) is_repeat: bool,
     /// The run's.
     pub(crate) span: Span,
     pub(crate) reporting: Reporting,
@@ -66,7 +77,7 @@ pub(crate) struct Expected {
 
 impl Expected {
     pub(crate) fn report(self) {
-        self.span.in_scope(|| self.event.log(&self.error, &self.telemetry));
+        self.span.in_scope(|| self.event.log(&self.error, self.is_repeat, &self.telemetry));
         self.reporting.given_up(self.event.clone());
     }
 }

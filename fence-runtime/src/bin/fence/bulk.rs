@@ -100,6 +100,10 @@ pub(crate) async fn dismiss(
     let of = lease.as_ref().or(job.as_ref()).map(|name| format!(" of {name}")).unwrap_or_default();
     let json = json!({ "lease": lease, "job": job, "result": "dismissed", "count": count });
     let what = if conflicts > 0 { output::count(conflicts, "conflict") } else { units(count) };
-    let line = format!("Dismissed {what}{of}.");
+    let line = match (count, conflicts, total) {
+        (0, 0, 0) => format!("Nothing changed: no selected work{of} is unfinished."),
+        (0, 0, _) => "Nothing changed: that work is running, or is no longer unfinished.".into(),
+        _ => format!("Dismissed {what}{of}."),
+    };
     Ok(Report::new([line], json).exit_if(count < total, Exit::CheckFailed))
 }

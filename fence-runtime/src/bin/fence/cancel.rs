@@ -118,8 +118,13 @@ fn report(result: std::result::Result<Vec<Cancellation>, fence_runtime::Error>) 
     let with = |outcome| all.iter().filter(move |it| it.outcome == outcome);
     let [revoked, completed] =
         [CancelOutcome::Revoked, CancelOutcome::Completed].map(|it| with(it).count());
-    let count = all.len() - completed;
+    let earlier = all.iter().filter(|it| it.was_cancelled).count();
+    let count = all.len() - completed - earlier;
     let mut lines = vec![match revoked {
+        0 if count == 0 && earlier > 0 => {
+            "Nothing changed: that work was already cancelled.".into()
+        }
+        0 if count == 0 => "Nothing changed: no selected work is waiting or running.".into(),
         0 => format!("Cancelled {}; none was running.", units(count as u64)),
         _ => format!("Cancelled {}, and revoked the runs of {revoked}.", units(count as u64)),
     }];

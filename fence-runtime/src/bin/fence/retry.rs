@@ -88,12 +88,15 @@ fn stored(retried: &Retried) -> u64 {
 
 fn headline(confirmed: &Confirmed, retried: &Retried, key: Option<&str>) -> String {
     if confirmed.summary.total == 0 {
-        return "Nothing was requested.".to_owned();
+        return "Nothing changed: no selected work is unfinished or failing.".to_owned();
     }
     if let Some(key) = key.filter(|_| confirmed.allows_run) {
         return format!("The service's next `run` can start {key}.");
     }
-    let mut line = format!("Requested a retry of {}", units(retried.requested));
+    let mut line = match retried.requested {
+        0 => "Nothing changed: no retry was requested".to_owned(),
+        requested => format!("Requested a retry of {}", units(requested)),
+    };
     if retried.already_pending > 0 {
         line += &format!("; {} had one", retried.already_pending);
     }

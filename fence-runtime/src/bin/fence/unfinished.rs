@@ -53,7 +53,12 @@ pub(crate) async fn narrow(
     if key.as_deref() == Some("") {
         return Err(Exit::Usage.because("--key is empty: give the start of a work key, or omit it"));
     }
-    let selector = key.iter().fold(selector, Selector::key_prefix);
+    let selector = match key {
+        // `payout:1` does not mean `payout:12` too.
+        Some(key) if admin.knows_work(&selector.clone().key(key)).await? => selector.key(key),
+        Some(prefix) => selector.key_prefix(prefix),
+        None => selector,
+    };
     let Some(time) = at else { return Ok(selector) };
     let now = admin.status(&StatusQuery::new().limit(1)).await?.now;
     Ok(selector.at(Clock { now, zone }.parse_time(time)?))

@@ -4,6 +4,7 @@ const INTERVAL_MS = 3000;
 // Longer than the server's timeout for a page, so that the server's message arrives first.
 const TIMEOUT_MS = 12000;
 const TYPING_DELAY_MS = 250;
+const NOTICE_MS = 10000;
 
 let timer;
 let request;
@@ -35,12 +36,19 @@ function patch(current, next) {
   });
 }
 
+// A refresh would also replace the hidden fields that limit an action to what was shown.
+function hasForm() {
+  return document.querySelector("form[method=post]") !== null;
+}
+
 function show(page) {
   const focused = document.activeElement;
   for (const id of ["outage", "updated", "main"]) {
     patch(document.getElementById(id), page.getElementById(id));
   }
   document.title = page.title;
+  // A form that was opened during an outage has arrived.
+  if (hasForm()) return document.querySelector("[autofocus]").focus();
   // An element that moves loses the focus.
   if (document.activeElement === focused) return;
   (document.getElementById(focused.id) ?? focused).focus({ preventScroll: true });
@@ -85,16 +93,21 @@ function refreshIn(delay) {
   clearTimeout(timer);
   request?.abort();
   request = null;
-  if (!document.hidden) timer = setTimeout(refresh, delay);
+  if (!document.hidden && !hasForm()) timer = setTimeout(refresh, delay);
+}
+
+// The notice about an action is shown once. A warning stays until the operator leaves the page.
+const notice = document.getElementById("notice");
+if (notice) {
+  const url = new URL(location.href);
+  url.searchParams.delete("done");
+  url.searchParams.delete("count");
+  history.replaceState(null, "", url);
+  window.addEventListener("pagehide", () => notice.remove());
+  if (!notice.classList.contains("warn")) setTimeout(() => notice.remove(), NOTICE_MS);
 }
 
 if (document.body.classList.contains("live")) {
-  // The notice about an action is shown once.
-  const url = new URL(location.href);
-  if (url.searchParams.has("done")) {
-    url.searchParams.delete("done");
-    history.replaceState(null, "", url.search);
-  }
   refreshIn(INTERVAL_MS);
   document.addEventListener("visibilitychange", () => refreshIn(0));
 }
@@ -107,7 +120,7 @@ document.addEventListener("input", ({ target }) => {
 
 document.addEventListener("keydown", (event) => {
   const search = document.getElementById("search");
-  if (event.key !== "/" || !search || event.target === search) return;
+  if (event.key !== "/" || !search || event.target.matches("input")) return;
   event.preventDefault();
   search.focus();
 });

@@ -37,9 +37,8 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
     let is_request = matches!(action, Action::Trigger | Action::Rerun);
     let is_risky =
         matches!(action, Action::Rerun | Action::Revoke | Action::Dismiss | Action::Cancel);
-    let is_paused = |it: &LeaseReport| {
-        it.job_pause.is_some() || it.lease.as_ref().is_some_and(|lease| lease.paused.is_some())
-    };
+    let units = facts.work.as_ref().map(|work| work.total);
+    let is_empty = units.or(facts.open.as_ref().map(|it| it.1.len() as u64)) == Some(0);
     let main = html! {
         form.card.confirm method="post" action=(link) {
             h1 { (question) }
@@ -48,7 +47,11 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
                 (errors(work))
                 @if action == Action::Retry { (obstacles(work)) }
             }
-            p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
+            @if is_empty {
+                p.callout.plain { "No work is selected. It may have been resolved meanwhile." }
+            } @else {
+                p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
+            }
             @if action == Action::Retry && facts.work.as_ref().is_some_and(is_from_absence) {
                 p.callout.bad {
                     "The job was retired. If it had moved, another lease may have run this period, "
@@ -68,7 +71,7 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
                 _ => {}
             }
             @if let Some(report) = report.filter(|_| is_request) {
-                @if is_paused(report) {
+                @if report.has_pause() {
                     p.callout.held { "The lease is paused, so the run waits until it is resumed." }
                 }
                 @if report.jobs.iter().any(|job| !job.requests.is_empty()) {
@@ -80,7 +83,7 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
                 input name="reason" maxlength=(LONGEST_NOTE) autocomplete="off" autofocus;
             }
             .row {
-                button.button.bad[is_risky] { (action_label(action)) }
+                button.button.bad[is_risky] disabled[is_empty] { (action_label(action)) }
                 a.button href=(link.subject()) {
                     @if action == Action::Cancel { "Back" } @else { "Cancel" }
                 }
@@ -102,12 +105,13 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
     html! {
         dl {
             @if let Some(lease) = &link.lease { dt { "Lease" } dd { (name(lease)) } }
+            @else if facts.work.is_some() { dt { "Leases" } dd { "all of this job" } }
             @if let Some(job) = &link.job { dt { "Job" } dd { (name(job)) } }
             @if let Some(job) = facts.job.as_ref().filter(|_| facts.work.is_none()) {
                 dt { "Leases" } dd { (count(job.leases - job.retired)) }
             }
             @if let Some(key) = occurrence.map(|it| &it.work_key).or(link.key.as_ref()) {
-                dt { @if action == Action::Cancel { "Work key" } @else { "Occurrence" } }
+                dt { "Work key" }
                 dd { (name(key)) }
             }
             @if let Some(it) = occurrence {
@@ -188,7 +192,10 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
             "Pause this lease?",
             "No replica starts its jobs until it is resumed. A run in progress is told to stop.",
         ),
-        Action::Resume => ("Resume this lease?", "Replicas start its due jobs again."),
+        Action::Resume => (
+            "Resume this lease?",
+            "Replicas start its due jobs again, unless those are paused too.",
+        ),
         Action::Trigger => (
             "Run this job now?",
             "A scheduler retries the latest occurrence if it is not done, or starts a continuous \

@@ -64,6 +64,11 @@ pub(super) fn count(number: u64) -> String {
     }
 }
 
+/// `1 lease` or `2 leases`.
+pub(super) fn counted(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
+}
+
 /// A lease name, job name or work key, without characters that reverse the text around it.
 pub(super) fn name(name: &str) -> String {
     excerpt(name, LONGEST_NOTE)

@@ -42,8 +42,12 @@ pub(super) fn section(
                 BoundedHistory { page, stopped_at: Some(_), .. } if page.entries.is_empty() => {
                     (view.pager("No match so far", page.next.as_ref()))
                 }
+                BoundedHistory { page, .. } if page.entries.is_empty() && is_filtered => {
+                    @let all = Link { history: Some(Entries::All), ..view.link.subject() };
+                    (empty("No entries match", html! { a href=(all) { "Show all" } }))
+                }
                 BoundedHistory { page, .. } if page.entries.is_empty() => {
-                    (empty(if is_filtered { "No entries match" } else { "No entries" }, html! {
+                    (empty("No entries", html! {
                         "Runs are recorded only by a fence that is built with "
                         code { ".history(retention)" } "."
                     }))
@@ -123,7 +127,7 @@ fn row(
     };
     let run = runs.iter().find(|run| Some(run.token) == entry.fence_token);
     let about = [
-        entry.job.as_deref().map(name),
+        entry.job.as_deref().filter(|_| !entry.lease.starts_with(RULE)).map(name),
         entry.attempt.filter(|attempt| *attempt > 1).map(|attempt| format!("attempt {attempt}")),
         entry.fence_token.and(entry.request_id.as_ref()).map(|_| "requested run".to_owned()),
     ];
@@ -131,7 +135,9 @@ fn row(
         tr id=(id) {
             td.state { (outcome_badge(entry.outcome)) }
             td {
-                @if report.is_none() { div { a.name href=(link) { (name(subject)) } } }
+                @if report.is_none_or(|it| it.name != entry.lease) {
+                    div { a.name href=(link) { (name(subject)) } }
+                }
                 @if let Some(key) = &entry.work_key { code { (name(key)) } }
                 small { (about.into_iter().flatten().collect::<Vec<_>>().join(" · ")) }
                 @if let Some(old) = run.and_then(|run| run.taken_from) {

@@ -6,13 +6,14 @@ use super::{
     Page, Refresh, View,
     format::{count, duration, last_success, name, relative},
     jobs, periods,
-    widgets::{action_label, errors, failure_text, obstacles, sentence, tiles},
+    widgets::{action_label, errors, failure_text, obstacles},
 };
 use crate::{
     admin::{
-        Failure, JobStatus, JobSummary, JobsPage, RecentPeriods, UnfinishedSummary, WorkAction,
+        Failure, Health, JobStatus, JobSummary, JobsPage, RecentPeriods, StatusPage,
+        UnfinishedSummary, WorkAction,
     },
-    base::model::delay,
+    base::{model::delay, text::sentence},
     dashboard::link::{Action, Entries, Link},
     work::plan::rows::CONTINUOUS,
 };
@@ -20,6 +21,8 @@ use crate::{
 /// What the page shows.
 pub(crate) struct Facts {
     pub(crate) jobs: JobsPage,
+    /// The first of its leases that have a pause.
+    pub(crate) paused: Option<StatusPage>,
     pub(crate) periods: RecentPeriods,
     pub(crate) work: UnfinishedSummary,
     /// The failing units that a retry would select.
@@ -54,9 +57,7 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
             }
         }
         @if let Some(reason) = pause { p.callout.held #pause { b { "Paused: " } (reason) } }
-        @if let Some(reason) = &page.paused {
-            p.callout.held #all { b { "Everything is paused: " } (reason) }
-        }
+        (other_pauses(view, job, facts))
         @if let Some(failure) = failure { (latest_failure(view, job, failure, page, periods)) }
         @if let Some(cause) = late.iter().find_map(conflict) {
             p.callout.warn #conflict { (cause) }
@@ -64,14 +65,33 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
         @if !periods.periods.is_empty() {
             (periods::section(view, job, periods, summary.map_or(0, |it| it.leases - it.retired)))
         }
-        @if work.total > 0 || view.link.key.is_some() { (unfinished(view, job, work)) }
-        @if facts.failing > 0 { (failing(view, job, facts.failing)) }
+        @if work.total > 0 || view.link.key.is_some() { (unfinished(view, job, facts)) }
+        @if facts.failing > 0 { (failing(view, job, facts)) }
         @match summary {
             Some(summary) => { (overview(page, summary, periods)) }
             None => { p.callout.plain { "It has no schedule and no unfinished work." } }
         }
     };
     Page { title: name(job), main, refresh: Refresh::Live(page.now) }
+}
+
+/// The pauses that stop the job, apart from the one under its name.
+fn other_pauses(view: View<'_>, job: &str, facts: &Facts) -> Markup {
+    let list = Link { health: Some(Health::Paused.to_string()), ..Link::leases(Some(job)) };
+    let is_only_leases =
+        facts.jobs.paused.is_none() && facts.jobs.jobs.iter().all(|it| it.pause.is_none());
+    let has_more = facts.paused.as_ref().is_some_and(|page| page.next.is_some());
+    html! {
+        @if let Some(reason) = &facts.jobs.paused { (view.job_pause("", reason)) }
+        @for report in facts.paused.iter().flat_map(|page| &page.leases) {
+            @if let Some(reason) = report.lease.as_ref().and_then(|it| it.paused.as_ref()) {
+                @let link = Link::lease(&report.name);
+                @let title = html! { "Lease " a href=(link) { (name(&report.name)) } " is paused" };
+                (view.pause(title, reason, link, "Resume lease"))
+            }
+        }
+        @if is_only_leases && has_more { p { a href=(list) { "All paused leases" } } }
+    }
 }
 
 fn conflict(job: &JobStatus) -> Option<String> {
@@ -103,11 +123,12 @@ fn latest_failure(
     }
 }
 
-fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
+fn unfinished(view: View<'_>, job: &str, facts: &Facts) -> Markup {
+    let work = &facts.work;
     let selected = Link { key: view.link.key.clone(), ..Link::job(job) };
-    let button = |action: Action| view.action(action, selected.clone(), action_label(action));
-    let refused = work.obstacles.iter().filter(|(obstacle, _)| !obstacle.stores_retry());
-    let refused: u64 = refused.map(|(_, units)| units).sum();
+    let button = |action: Action, text: &str| view.action(action, selected.clone(), text);
+    let retry = if facts.failing > 0 { "Retry with failing work" } else { "Retry" };
+    let leases = Link { health: Some("unfinished".into()), ..Link::leases(Some(job)) };
     html! {
         section.card #unfinished {
             header.row {
@@ -116,8 +137,9 @@ fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
                     code { (name(key)) } a href=(Link::job(job)) { "All periods" }
                 }
                 .row.end {
-                    @if work.total > refused { (button(Action::Retry)) }
-                    @if work.total > 0 { (button(Action::Dismiss)) }
+                    @if work.total > 0 { a.tab href=(leases) { "By lease" } }
+                    @if can_retry(work) { (button(Action::Retry, retry)) }
+                    @if work.total > 0 { (button(Action::Dismiss, "Dismiss")) }
                 }
             }
             (errors(work))
@@ -126,13 +148,21 @@ fn unfinished(view: View<'_>, job: &str, work: &UnfinishedSummary) -> Markup {
     }
 }
 
-fn failing(view: View<'_>, job: &str, units: u64) -> Markup {
+fn can_retry(work: &UnfinishedSummary) -> bool {
+    let refused = work.obstacles.iter().filter(|(obstacle, _)| !obstacle.stores_retry());
+    work.total > refused.map(|(_, units)| units).sum()
+}
+
+/// A retry starts unfinished work too, so this has a button only if there is none to start.
+fn failing(view: View<'_>, job: &str, facts: &Facts) -> Markup {
     let selected = Link { key: view.link.key.clone(), ..Link::job(job) };
     html! {
         section.card #failing {
             header.row {
-                h2 { "Required work that is failing: " span.figure.bad { (count(units)) } }
-                .row.end { (view.action(Action::Retry, selected, action_label(Action::Retry))) }
+                h2 { "Required work that is failing: " span.figure.bad { (count(facts.failing)) } }
+                @if !can_retry(&facts.work) {
+                    .row.end { (view.action(Action::Retry, selected, "Retry")) }
+                }
             }
         }
     }
@@ -159,11 +189,13 @@ fn oldest_work(page: &JobsPage, job: &JobSummary) -> Markup {
 }
 
 fn overview(page: &JobsPage, job: &JobSummary, periods: &RecentPeriods) -> Markup {
-    let parts = job.parts();
     html! {
-        (tiles(&Link::leases(job.job.as_deref()), false, job.leases, job.with_pause, &parts))
         section.card #facts aria-label="Job" {
             dl.facts {
+                div #leases { dt { "Leases" } dd {
+                    a href=(Link::leases(job.job.as_deref())) { (count(job.leases)) }
+                    small { (jobs::health_on_leases(job)) }
+                } }
                 div { dt { "Schedule" } dd {
                     (periods.schedule.as_deref().unwrap_or("none"))
                     @if let Some(delay) = delay_text(periods) { " " (delay) }

@@ -13,18 +13,15 @@ use crate::{
 };
 
 pub(crate) fn page(view: View<'_>, page: &JobsPage) -> Page {
-    let all = Link { all: Some(true), ..Link::default() };
+    let all = Link::pause_of("");
     let main = html! {
         .row { h1 { "Jobs" } (view.search()) }
-        @if let Some(reason) = &page.paused {
-            p.callout.held { b { "Everything is paused: " } (reason) }
-        }
+        @if let Some(reason) = &page.paused { (view.job_pause("", reason)) }
         (table(view, page))
         .row {
             small { "Times are in UTC" }
             .end {
-                @if page.paused.is_some() { (view.action(Action::Resume, all, "Resume all")) }
-                @else { (view.action(Action::Pause, all, "Pause all")) }
+                @if page.paused.is_none() { (view.action(Action::Pause, all, "Pause all")) }
             }
         }
     };
@@ -61,11 +58,16 @@ pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
     }
 }
 
+/// `2 unfinished, 5 ok`.
+pub(super) fn health_on_leases(job: &JobSummary) -> String {
+    let parts = job.parts().into_iter().filter(|it| it.leases > 0);
+    Vec::from_iter(parts.map(|it| format!("{} {}", count(it.leases), it.word))).join(", ")
+}
+
 fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
     let link = job.job.as_deref().map_or_else(|| Link::leases(None), Link::job);
     let mut parts = job.parts();
     parts.retain(|it| it.leases > 0);
-    let text = parts.iter().map(|it| format!("{} {}", count(it.leases), it.word));
     // A single lease among thousands must still be visible.
     let widths =
         Vec::from_iter(parts.iter().map(|it| (it.leases * 100 / job.leases.max(1)).max(3)));
@@ -89,7 +91,7 @@ fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {
                             width=(widths[at]) height="1" {}
                     }
                 }
-                small { (Vec::from_iter(text).join(", ")) }
+                small { (health_on_leases(job)) }
             }
             td data-label="Unfinished" {
                 @if job.unfinished > 0 { b.figure.bad { (count(job.unfinished)) } }

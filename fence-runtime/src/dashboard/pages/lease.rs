@@ -1,18 +1,22 @@
 //! One lease: its state, its jobs, and their runs.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 
 use super::{
     Page, Refresh, View,
-    format::{count, duration, label, moment, name, relative},
+    format::{count, counted, duration, label, moment, name, relative},
     history, timeline,
     widgets::{
-        health_badge, health_tone, is_unfinished_period, job_problem, last_failure, next_run,
-        sentence,
+        health_badge, health_tone, is_unfinished_period, job_problem, last_failure, next_start,
     },
 };
 use crate::{
-    admin::{Health, JobStatus, LeaseReport, WorkAction, bounded_history::BoundedHistory},
+    admin::{
+        Health, JobStatus, LeaseReport, Obstacle, WorkAction, bounded_history::BoundedHistory,
+    },
+    base::text::sentence,
     dashboard::link::{Action, Entries, Link},
 };
 
@@ -23,7 +27,7 @@ pub(crate) fn page(view: View<'_>, report: &LeaseReport, history: &BoundedHistor
     let runs = match view.link.history {
         // Failures alone do not show which run took over from which.
         Some(Entries::Failures) => Vec::new(),
-        _ => timeline::runs(&history.page),
+        _ => timeline::runs(history),
     };
     let main = html! {
         .row {
@@ -35,14 +39,8 @@ pub(crate) fn page(view: View<'_>, report: &LeaseReport, history: &BoundedHistor
             }
         }
         @if let Some(reason) = paused { p.callout.held { b { "Paused: " } (reason) } }
-        @if let Some(reason) = &report.job_pause {
-            p.callout.held {
-                b { "Job paused: " } (reason)
-                small {
-                    "Resuming the lease does not end this pause. See the "
-                    a href="?" { "list of jobs" } "."
-                }
-            }
+        @if let Some((job, reason)) = report.paused_job.as_ref().zip(report.job_pause.as_ref()) {
+            (view.job_pause(job, reason))
         }
         (facts(report))
         @if !report.jobs.is_empty() {
@@ -54,6 +52,7 @@ pub(crate) fn page(view: View<'_>, report: &LeaseReport, history: &BoundedHistor
                 @if report.omitted_jobs > 0 {
                     footer { (count(report.omitted_jobs)) " more are not shown." }
                 }
+                (bulk_buttons(view, report))
             }
         }
         @if !runs.is_empty() { (timeline::section(&runs)) }
@@ -113,20 +112,17 @@ fn facts(report: &LeaseReport) -> Markup {
 }
 
 fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
-    let button = |action| view.button(action, &report.name, Some(&job.job), None);
-    let has_effect = |action: WorkAction| job.actions.contains(&action);
-    let is_open = (job.running || job.next_retry.is_some()) && has_effect(WorkAction::Cancel);
-    let dismissible = job.work_key.as_deref().filter(|_| has_effect(WorkAction::Dismiss));
-    let kind = if job.request_id.is_some() { "requested run" } else { "single unit of work" };
+    // The script matches rows by ID, so that typed text stays in its row.
+    let key = job.work_key.clone().or(job.first_key.clone()).filter(|_| job.schedule.is_none());
     html! {
-        tr {
+        tr id=(Link { key, ..Link::job(&job.job) }) {
             td.state {
                 @if job.retired { span.badge.plain { "Retired" } }
                 @else { (health_badge(job.health, job.health.word(job.unfinished))) }
             }
             td {
                 a.name href=(Link::job(&job.job)) { (name(&job.job)) }
-                small { (job.schedule.as_deref().unwrap_or(kind)) }
+                small { (kind(job)) }
                 @if let Some(problem) = job_problem(job) {
                     p.note.(health_tone(job.health.min(Health::Failing))) { (problem) }
                 }
@@ -146,21 +142,87 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
             }
             td.wide data-label="Latest work" {
                 @if let Some(key) = &job.work_key { code { (name(key)) } }
+                @else if let Some(key) = &job.first_key { (period_form(view, report, job, key)) }
                 @else { span.muted { "none" } }
             }
-            td data-label="Next run" { (moment(next_run(job), report.now, "none")) }
-            td.action {
-                @if job.accepts_trigger { (button(Action::Trigger)) }
-                (view.repair(report, job).unwrap_or_default())
-                @if let Some(key) = job.work_key.as_deref().filter(|_| is_open) {
-                    (view.button(Action::Cancel, &report.name, None, Some(key)))
+            td data-label="Next run" {
+                @let is_paused = job.is_paused && job.next_run.or(job.next_retry).is_some();
+                (next_start(job.next_start(), is_paused, report.now, "none"))
+            }
+            td.action { (buttons(view, report, job)) }
+        }
+    }
+}
+
+fn kind(job: &JobStatus) -> String {
+    match &job.schedule {
+        Some(schedule) => schedule.clone(),
+        None if job.first_key.is_some() => counted(job.unfinished, "period"),
+        None if job.request_id.is_some() => "requested run".into(),
+        None if job.work_key.is_some() => "one unit of work".into(),
+        None => "no schedule".into(),
+    }
+}
+
+/// Each acts only on what its row shows.
+fn buttons(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
+    let button = |action, key| view.button(action, &report.name, Some(&job.job), key);
+    let has_effect = |action: WorkAction| job.actions.contains(&action);
+    let key = job.work_key.as_deref();
+    let is_listed = is_unfinished_period(job);
+    let is_reported = !is_listed && job.health <= Health::Overdue;
+    // A retirement would close all units of that job on the lease.
+    let is_unit = job.schedule.is_none() && key.is_some();
+    let is_open = job.running || job.next_retry.is_some() || (is_unit && is_reported);
+    html! {
+        @if job.accepts_trigger { (button(Action::Trigger, None)) }
+        (view.repair(report, job).unwrap_or_default())
+        @if key.is_some() && is_open && has_effect(WorkAction::Cancel) {
+            (view.button(Action::Cancel, &report.name, None, key))
+        }
+        @if key.is_some() && is_listed && has_effect(WorkAction::Dismiss) {
+            (button(Action::Dismiss, key))
+        }
+        @if is_reported && !is_unit && has_effect(WorkAction::Retire) {
+            (button(Action::Retire, None))
+        }
+    }
+}
+
+/// Selects one period of a range by its key.
+fn period_form(view: View<'_>, report: &LeaseReport, job: &JobStatus, first: &str) -> Markup {
+    html! {
+        @if view.has_actions {
+            form.row {
+                input type="hidden" name="lease" value=(report.name);
+                input type="hidden" name="job" value=(job.job);
+                input name="key" value=(first) required maxlength="190" spellcheck="false"
+                    aria-label="The key of one period";
+                @if job.obstacle.is_none_or(Obstacle::stores_retry) {
+                    button.button.quiet name="action" value="retry" { "Retry one" }
                 }
-                @if is_unfinished_period(job) {
-                    @if let Some(key) = dismissible {
-                        (view.button(Action::Dismiss, &report.name, Some(&job.job), Some(key)))
-                    }
-                } @else if job.health <= Health::Overdue && has_effect(WorkAction::Retire) {
-                    (button(Action::Retire))
+                button.button.quiet name="action" value="dismiss" { "Dismiss one" }
+            }
+        } @else {
+            "from " code { (name(first)) }
+        }
+    }
+}
+
+/// The buttons for all unfinished work of each job on this lease, if no single row has that.
+fn bulk_buttons(view: View<'_>, report: &LeaseReport) -> Markup {
+    let mut units = BTreeMap::<&str, u64>::new();
+    for row in report.jobs.iter().filter(|it| is_unfinished_period(it) && it.schedule.is_none()) {
+        *units.entry(&row.job).or_default() += row.unfinished;
+    }
+    html! {
+        @for (job, _) in units.into_iter().filter(|it| it.1 > 1 && view.has_actions) {
+            @let work = Link { job: Some(job.to_owned()), ..Link::lease(&report.name) };
+            footer.row {
+                "All unfinished work of " (name(job)) " on this lease"
+                .row.end {
+                    (view.action(Action::Retry, work.clone(), "Retry all"))
+                    (view.action(Action::Dismiss, work, "Dismiss all"))
                 }
             }
         }

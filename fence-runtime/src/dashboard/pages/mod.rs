@@ -6,7 +6,7 @@ use maud::{DOCTYPE, Markup, html};
 
 use super::{
     assets,
-    link::{Entries, Link, Notice},
+    link::{Entries, Link},
 };
 
 pub(super) mod confirm;
@@ -16,6 +16,7 @@ pub(super) mod job;
 pub(super) mod jobs;
 pub(super) mod lease;
 pub(super) mod leases;
+mod notice;
 mod periods;
 mod timeline;
 mod widgets;
@@ -62,6 +63,21 @@ impl Page {
         Self { title: title.into(), main, refresh: Refresh::Never }
     }
 
+    /// For an action whose result is unknown. It keeps the reason that the operator has typed.
+    pub(super) fn unconfirmed(cause: &str, reason: &str, back: &Link) -> Self {
+        let title = "The action may or may not have taken effect";
+        let main = html! {
+            .card.confirm {
+                h1 { (title) }
+                p.callout.bad { (cause) }
+                p { "Check the history before you repeat it." }
+                @if !reason.is_empty() { dl { dt { "Your reason" } dd { (reason) } } }
+                p { a.button href=(back) { "Back" } }
+            }
+        };
+        Self { title: title.into(), main, refresh: Refresh::Never }
+    }
+
     pub(super) fn render(self, view: View<'_>, label: Option<&str>) -> String {
         let is_live = !matches!(self.refresh, Refresh::Never);
         let page = html! {
@@ -82,9 +98,7 @@ impl Page {
                             "Status unknown: " (cause)
                         }
                     }
-                    @if let Some((tone, text)) = view.link.done.map(notice) {
-                        #notice class=(tone) role="status" { (text) }
-                    }
+                    (notice::banner(view.link))
                     main #main { (self.main) }
                 }
             }
@@ -113,47 +127,6 @@ impl Page {
                     }
                 }
             }
-        }
-    }
-}
-
-fn notice(notice: Notice) -> (&'static str, &'static str) {
-    match notice {
-        Notice::Paused => ("held", "The lease was paused."),
-        Notice::Resumed => ("good", "The lease was resumed."),
-        Notice::Requested => ("busy", "The run was requested."),
-        Notice::AlreadyRunning => (
-            "warn",
-            "An earlier request for this run has already started, so no further run follows. \
-             Repeat the action after that run has ended.",
-        ),
-        Notice::Revoked => ("good", "The lease was revoked. Its old holder can no longer commit."),
-        Notice::Draining => (
-            "warn",
-            "The holder cannot begin another transaction, but one that is open may still commit.",
-        ),
-        Notice::Retired => ("good", "The job was retired, or its given-up work was dismissed."),
-        Notice::NotRetired => ("good", "Nothing changed: the job is retired, or has a later name."),
-        Notice::JobPaused => ("held", "The pause has begun. Runs in progress are told to stop."),
-        Notice::JobResumed => ("good", "The pause has ended. Other pauses stay."),
-        Notice::Retried => ("busy", "The retries were requested."),
-        Notice::AlreadyDue => ("busy", "The next attempts are already running or due."),
-        Notice::NotRetried => ("warn", "No scheduler can run some of the retries now."),
-        Notice::Dismissed => ("good", "The work was dismissed."),
-        Notice::Cancelled => ("good", "The work was cancelled. No write of it commits any more."),
-        Notice::PartlyCancelled => {
-            ("warn", "Work that has started or ended an attempt meanwhile was not cancelled.")
-        }
-        Notice::CompletedFirst => {
-            ("warn", "Work was completed first, and is done: see the history.")
-        }
-        Notice::CancelDraining => (
-            "warn",
-            "The work was cancelled, but a transaction that is open may still commit. Check the \
-             history.",
-        ),
-        Notice::PartlyDismissed => {
-            ("warn", "Work that is running or has changed was not dismissed.")
         }
     }
 }

@@ -9,7 +9,7 @@ use super::{
     format::{duration, utc},
     widgets::outcome_style,
 };
-use crate::admin::{HistoryEntry, HistoryOutcome, HistoryPage};
+use crate::admin::{HistoryEntry, HistoryOutcome, bounded_history::BoundedHistory};
 
 const MOST_RUNS: usize = 14;
 const BAR_HEIGHT: f64 = 28.0;
@@ -23,9 +23,9 @@ pub(super) struct Run<'a> {
 }
 
 /// The runs in a page of one lease's history, oldest first.
-pub(super) fn runs(page: &HistoryPage) -> Vec<Run<'_>> {
+pub(super) fn runs(BoundedHistory { page, earlier_run, .. }: &BoundedHistory) -> Vec<Run<'_>> {
     use HistoryOutcome::{Lost, Revoked, Superseded};
-    let mut previous = None;
+    let mut previous = earlier_run.as_ref();
     let runs = page.entries.iter().rev().filter_map(|entry| {
         let token = entry.fence_token?;
         let taken_from =

@@ -6,14 +6,17 @@ use maud::{Markup, html};
 
 use super::{
     View,
-    format::{count, label, name, relative},
+    format::{count, label, moment, name, relative},
 };
 use crate::{
     admin::{
-        Failure, Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, Part, UnfinishedSummary,
+        Failure, Health, HistoryOutcome, JobStatus, LeaseReport, Obstacle, UnfinishedSummary,
         WorkAction,
     },
-    base::model::run_end::outcome::{LOST, SUCCEEDED},
+    base::{
+        model::run_end::outcome::{LOST, SUCCEEDED},
+        text::sentence,
+    },
     dashboard::link::{Action, Link},
 };
 
@@ -28,7 +31,7 @@ pub(super) fn health_tone(health: Health) -> &'static str {
 }
 
 /// A [word](Health::word) at the start of a line.
-fn health_label(word: &str) -> String {
+pub(super) fn health_label(word: &str) -> String {
     if word == Health::Ok.as_str() { "OK".to_owned() } else { sentence(word) }
 }
 
@@ -57,33 +60,14 @@ pub(super) fn empty(title: &str, hint: Markup) -> Markup {
     html! { .empty { h2 { (title) } p.muted { (hint) } } }
 }
 
-/// A link for each health, with its number of leases. `Paused` has all that are paused.
-pub(super) fn tiles(
-    list: &Link,
-    is_shown: bool,
-    total: u64,
-    with_pause: u64,
-    parts: &[Part],
+/// When a job starts next.
+pub(super) fn next_start(
+    time: Option<SystemTime>,
+    is_paused: bool,
+    now: SystemTime,
+    otherwise: &str,
 ) -> Markup {
-    let tile = |health: Option<Health>, word: &str, number: u64| {
-        let tone = if number == 0 { "plain" } else { health.map_or("", health_tone) };
-        let link = Link { health: health.map(|it| it.to_string()), ..list.clone() };
-        let is_current = is_shown && link.health == list.health;
-        html! {
-            a.card href=(link) aria-current=[is_current.then_some("true")] {
-                (health_label(word)) b class=(tone) { (count(number)) }
-            }
-        }
-    };
-    html! {
-        nav.counts aria-label="Leases by status" {
-            (tile(None, "all", total))
-            @for part in parts {
-                @let number = if part.health == Health::Paused { with_pause } else { part.leases };
-                (tile(Some(part.health), part.word, number))
-            }
-        }
-    }
+    moment(time, now, if is_paused { "paused" } else { otherwise })
 }
 
 /// The commonest errors, and what would stop a retry.
@@ -159,7 +143,7 @@ impl View<'_> {
         let (action, key) = match row.given_up.as_deref() {
             _ if row.obstacle.is_some_and(|it| it != Obstacle::Paused) => return None,
             _ if row.schedule.is_none() && row.actions.contains(&WorkAction::Retry) => {
-                (Action::Retry, row.work_key.as_deref())
+                (Action::Retry, Some(row.work_key.as_deref()?))
             }
             // That of required work has a row of its own.
             Some(key) if is_scheduled(row) && !row.running => {
@@ -169,6 +153,26 @@ impl View<'_> {
             _ => return None,
         };
         Some(self.button(action, &report.name, Some(&row.job), key))
+    }
+
+    /// A pause with its reason, and the button that ends it.
+    pub(super) fn pause(self, title: Markup, reason: &str, subject: Link, button: &str) -> Markup {
+        html! {
+            .callout.held.row {
+                span { b { (title) ": " } (reason) }
+                .end { (self.action(Action::Resume, subject, button)) }
+            }
+        }
+    }
+
+    /// The same for the pause of a job, or with an empty name of everything.
+    pub(super) fn job_pause(self, job: &str, reason: &str) -> Markup {
+        let subject = Link::pause_of(job);
+        if job.is_empty() {
+            return self.pause(html! { "Everything is paused" }, reason, subject, "Resume all");
+        }
+        let title = html! { "Job " a href=(subject) { (name(job)) } " is paused" };
+        self.pause(title, reason, subject, "Resume job")
     }
 
     pub(super) fn search(self) -> Markup {
@@ -195,10 +199,15 @@ impl View<'_> {
     }
 
     pub(super) fn pager(self, summary: &str, next: Option<&String>) -> Markup {
-        let next = next.map(|next| Link { after: Some(next.clone()), ..self.link.first_page() });
+        let next = next.map(|next| self.link.next_page(next));
         html! {
             footer.row {
-                small { (summary) " · Times are in UTC" }
+                small {
+                    @if next.is_some() || self.link.after.is_some() {
+                        "Page " (self.link.page_number()) " · "
+                    }
+                    (summary) " · Times are in UTC"
+                }
                 .row.end {
                     @if self.link.after.is_some() {
                         a.button href=(self.link.first_page()) { "First page" }
@@ -229,11 +238,6 @@ pub(super) fn is_unfinished_period(row: &JobStatus) -> bool {
     row.cause.as_ref().is_some_and(|cause| cause.starts_with("unfinished"))
 }
 
-/// When the job's next occurrence or retry is due.
-pub(super) fn next_run(job: &JobStatus) -> Option<SystemTime> {
-    job.next_run.into_iter().chain(job.next_retry.filter(|_| !job.running)).min()
-}
-
 /// Why the job needs attention.
 pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
     let limit = job.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
@@ -258,11 +262,6 @@ pub(super) fn last_failure(report: &LeaseReport) -> Option<String> {
     let outcome = report.lease.as_ref()?.outcome.as_deref()?;
     (!matches!(outcome, SUCCEEDED | "retired" | "postponed"))
         .then(|| format!("Last run {}", explain(outcome)))
-}
-
-pub(super) fn sentence(text: &str) -> String {
-    let mut chars = text.chars();
-    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
 }
 
 fn explain(outcome: &str) -> &str {

@@ -1,14 +1,17 @@
 //! SQLite's dialect. A list runs as bound, cached statements.
 
 use async_trait::async_trait;
-use std::time::{Duration, Instant};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use sqlx::{Arguments, AssertSqlSafe, sqlite::SqliteArguments};
 
 use super::{Lite, writers};
 use crate::db::{
-    Driver, Link, List, Response, Sql, TypedLink, Values, hex, is_plain, named::Item,
-    statement::Syntax, statements, values::Value,
+    Conn, Driver, Link, List, Response, Sql, Tables, TypedLink, Values, fetch, hex, is_plain,
+    named::Item, statement::Syntax, statements, values::Value,
 };
 
 /// How many statements go to the connection's thread at once. They are cached together.
@@ -82,6 +85,17 @@ impl Sql for Lite {
         let (_turn, none) = (writers::await_turn(link).await?, Values::default());
         let list = List::of(&[BEGIN], &none).then(list).and(&[COMMIT], &none);
         send(link, list).await.inspect(|_| link.tables.writers.advance())
+    }
+
+    /// An open connection still reads a deleted file.
+    async fn hidden_rows(&self, conn: &mut Conn, _: &Tables) -> sqlx::Result<Option<String>> {
+        for row in fetch(conn, "PRAGMA database_list").await? {
+            let file = row.text("file")?;
+            if !file.is_empty() && matches!(fs::exists(&file), Ok(false)) {
+                return Ok(Some(format!("the database file {file:?} was deleted or moved")));
+            }
+        }
+        Ok(None)
     }
 
     async fn report(

@@ -68,8 +68,6 @@ statements! {
         UPDATE {leases}{primary} SET progress = $progress WHERE lease_name = $lease
             AND owner_token = $owner AND fence_token = $token AND leased_until > {clock}";
 
-    PAUSE = "UPDATE {leases}{primary} SET paused = $reason WHERE lease_name = $lease";
-
     /// With the work that the owner has started, if a row says so.
     READ_HOLDER = "
         SELECT {lease_columns}, (SELECT MIN(w.work_key) FROM {work} w
@@ -356,16 +354,6 @@ pub(crate) async fn create(
         Ok(_) => Ok(Ok(())),
         Err(error) => blockers::explain_gap_lock(link, name, error).await.map(Err),
     }
-}
-
-/// Pauses the lease, or without a reason resumes it. Returns false if there is no such lease.
-pub(crate) async fn pause(
-    link: &mut Link<'_>,
-    name: &LeaseName,
-    reason: Option<&str>,
-) -> sqlx::Result<bool> {
-    let list = List::of(&[PAUSE], &values!(lease: name, reason: reason));
-    Ok(link.write(list.durable(true)).await?.changed(PAUSE) > 0)
 }
 
 /// The lease's row, and the key of the work that its latest owner has started.

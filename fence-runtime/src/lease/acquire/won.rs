@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use super::{TARGET, classify::Sent, request::Request};
 use crate::{
@@ -91,7 +91,7 @@ impl Acquired {
                 "taking over from a lost run: its process ended, stalled or could not renew"
             );
         }
-        info!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
+        debug!(target: TARGET, lease = %id.name, token = %id.token, job, "lease acquired");
 
         Some(self.holding)
     }

@@ -27,11 +27,19 @@ struct Failures {
     was_reported: bool,
 }
 
+impl Failures {
+    /// The keeper does not retry while it has no lease, so the time since the last one is left out.
+    fn duration(&self) -> Duration {
+        self.last - self.first
+    }
+}
+
 impl Backoff {
     pub(super) fn succeeded(&mut self) {
         if let Some(failures) = self.0.take().filter(|failures| failures.was_reported) {
-            let after = failures.first.elapsed();
-            info!(target: TARGET, ?after, tries = failures.count, "leases are renewed again");
+            let failed_for = failures.duration();
+            let tries = failures.count;
+            info!(target: TARGET, ?failed_for, tries, "leases can be renewed again");
         }
     }
 
@@ -119,6 +127,16 @@ mod tests {
         backoff.failed(error, &roster);
         backoff.failed(error, &roster);
         backoff.has_logged_outage()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_idle_time_after_an_outage_is_no_part_of_it() {
+        let mut backoff = Backoff::default();
+        for seconds in [20, 3600] {
+            backoff.failed("connection refused", &Roster::default());
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+        }
+        assert_eq!(backoff.0.unwrap().duration(), Duration::from_secs(20));
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,12 +9,8 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
 };
-use tracing::warn;
 
 use crate::{base::limits::LONGEST_GRACE_PERIOD, lease::keeper::held_lease::HeldLease};
-
-/// Log filters name this target, so it does not follow the module path.
-const TARGET: &str = "fence_runtime::stopping";
 
 #[derive(Default)]
 pub(crate) struct Stopping {
@@ -55,11 +51,6 @@ impl Stopping {
 
     /// The job of this lease has had its time, and is dropped now.
     pub(crate) fn note_dropped(&self, lease: &Arc<HeldLease>) {
-        warn!(
-            target: TARGET,
-            lease = %lease.id.name, token = %lease.id.token, job = &*lease.job,
-            "the job did not end within the grace period of the shutdown, and is dropped"
-        );
         self.list().push(lease.clone());
     }
 

@@ -24,6 +24,8 @@ pub(crate) struct Changes {
     /// Each row has its new values, and the version that was read.
     pub(crate) work: Vec<(Transition, WorkRow)>,
     pub(crate) skips: Vec<Skip>,
+    /// The schedule has given up a period since its last success. It only affects the log.
+    pub(crate) follows_failure: bool,
     /// A required job of the lease that a new job may be a new name of. It is only logged.
     pub(crate) possible_former_name: Option<String>,
     /// The name that the job's row had with another schedule, unless `renamed_from` has that name.
@@ -85,7 +87,7 @@ impl Skip {
 
 /// Why work is given up after `max_attempts`.
 pub(crate) fn exhausted(row: &WorkRow) -> String {
-    format!("attempt {} was the last one allowed", row.attempts.saturating_sub(row.unnumbered()))
+    format!("attempt {} was the last one allowed", row.attempts)
 }
 
 impl ScheduleChange {
@@ -137,6 +139,7 @@ impl Changes {
             abandoned: None,
             work: Vec::new(),
             skips: Vec::new(),
+            follows_failure: false,
             possible_former_name: None,
             undeclared_name: None,
             late_former_name: None,
@@ -149,6 +152,11 @@ impl Changes {
             && self.names.is_empty()
             && self.work.is_empty()
             && self.skips.is_empty()
+    }
+
+    /// Whether they end the attempts at some work.
+    pub(crate) fn gives_up(&self) -> bool {
+        self.skips.iter().any(|skip| skip.attempts > 0)
     }
 
     /// Stops trying an open row that is not running. A pending request goes on, unless it has used

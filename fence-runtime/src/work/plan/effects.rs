@@ -16,7 +16,7 @@ use crate::base::{
             WorkAction::{self, Cancel, Dismiss, Pause, Rerun, Retire, Retry, Revoke, Trigger},
         },
     },
-    text::{command, quoted},
+    text::{command, quoted, sentence},
 };
 
 /// A work row, with what its lease and its schedule add.
@@ -201,6 +201,39 @@ impl Unit<'_> {
 }
 
 impl Snapshot {
+    /// For a caller of `run` whose job has nothing to do `until` then.
+    pub(crate) fn advice_on_waiting(
+        &self,
+        has_schedule: bool,
+        until: Option<i64>,
+    ) -> Option<String> {
+        let advice = |unit: Unit<'_>| sentence(&unit.advice(Retry));
+        if !has_schedule {
+            return self.work.first().map(|row| advice(self.unit(row)));
+        }
+        let scheduled = self.schedule.as_ref().filter(|it| it.has_scheduler);
+        let mut units = self.own_work().map(|row| self.unit(row));
+        let Some(unit) =
+            units.find(|it| it.phase.is_open() || (it.is_latest && it.phase != Phase::Done))
+        else {
+            let mut advice = format!(
+                "That is at {}. In a test, run a chosen period with `testing::occurrence`",
+                delay::format_time(until?)
+            );
+            if let Some(job) = scheduled.filter(|it| !it.required) {
+                let trigger =
+                    command::action("trigger", &[&job.lease_name], Some(("job", &job.job)));
+                advice += &format!(". For an extra run now, use {trigger}");
+            }
+            return Some(advice);
+        };
+        // Only a scheduler carries out a request, but any request ends a postponement.
+        if scheduled.is_some() || unit.is_delayed || unit.waits_until.is_some() {
+            return Some(advice(unit));
+        }
+        Some(format!("Its latest period is {}", unit.word()))
+    }
+
     /// Work that is listed only because of its age, and has no `cause` yet, counts as waiting here.
     pub(crate) fn unit<'a>(&self, row: &'a WorkRow) -> Unit<'a> {
         let phase = self.phase(row);

@@ -305,14 +305,6 @@ impl WorkRow {
         max_attempts.is_some_and(|max| self.counted_attempts() >= max)
     }
 
-    /// The earlier attempts that a run's number leaves out. A request for a period counts from 1.
-    pub(crate) fn unnumbered(&self) -> i64 {
-        match self.kind != WorkKind::Once && self.request_kind.is_some() {
-            true => self.forgiven_attempts.min(self.attempts.saturating_sub(1)).max(0),
-            false => 0,
-        }
-    }
-
     /// It is tried only because an operator has asked for that.
     pub(crate) fn is_only_requested(&self) -> bool {
         let is_outside_schedule = self.schedule_id.is_some() && self.ordinal.is_none();

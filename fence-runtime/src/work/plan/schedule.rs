@@ -256,6 +256,7 @@ fn review(
     rows.order_by_key(|row| row.period_end);
     let last_given_up =
         rows.iter().filter(|it| it.is_dropped_failure()).map(|it| it.updated_at).max();
+    changes.follows_failure = last_given_up > calendar.row.succeeded_at;
     let due_periods =
         DuePeriods::new(calendar.row.ordinal, &rows, rules.policy.delay, snapshot.now);
     for mut row in rows {

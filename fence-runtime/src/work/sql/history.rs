@@ -11,7 +11,7 @@ statements! {
         INSERT{ignore} INTO {history} (lease_name, fence_token, id, job, work_key, attempt, holder,
             request_id, previous_at, due_at, next_at, started_at, kept_until)
         SELECT l.lease_name, l.fence_token, l.owner_token, $run_job, $public_key,
-            w.attempts - $unnumbered, l.holder, w.request_id, w.period_start, w.period_end,
+            w.attempts, l.holder, w.request_id, w.period_start, w.period_end,
             w.next_due_at, {now}, {now} + $history
         FROM {leases} l, {work} w
         WHERE l.lease_name = $lease AND l.owner_token = $owner

@@ -324,7 +324,7 @@ pub(crate) fn start(Claim { name, owner, .. }: &Claim, attempt: &Attempt, holder
     );
     let values = values!(
         ..base, ..row.values(), owner_token: owner, run_job: row.job, public_key: row.public_key(),
-        unnumbered: row.unnumbered(), is_late: *row_state == RowState::AlreadyRunning,
+        is_late: *row_state == RowState::AlreadyRunning,
         longest_delay: Retry::default().longest_delay(),
     );
     let list = schedules::apply(changes, &base, history.is_some());

@@ -43,7 +43,7 @@ async fn a_retry_starts_failing_and_unfinished_work<D: TestDb>(db: D) {
 
     service.set(Bank::Works);
     fence(url, RETRY, 0).has(&["Requested a retry of 5 units of work."]).lacks("note:");
-    fence(url, RETRY, 0).has(&["Nothing was requested"]);
+    fence(url, RETRY, 0).has(&["Nothing changed"]);
     service.assert_billed_once(5).await;
     fence(url, "status --check", 0).has(&["3 ok"]);
 }
@@ -84,7 +84,7 @@ async fn waiting_includes_an_attempt_that_is_running<D: TestDb>(db: D) {
         db.sql("UPDATE fenced_job_work SET first_due_at = 1").await;
         fence(db.url(), "jobs", 0).has(&["last run failed: no rates"]);
         fence(db.url(), "status --check", 1).has(&["last run failed: no rates"]);
-        let requested = "0 units of work; 1 already running or due";
+        let requested = "no retry was requested; 1 already running or due";
         assert_eq!(
             exit_code_after(db.url(), requested, async || service.set(end)).await,
             Some(code)
@@ -111,12 +111,12 @@ async fn waiting_fails_unless_the_failing_work_is_done<D: TestDb>(db: D) {
     service.await_rows("attempts = 2 AND state = 'waiting'", 1).await;
     service.set(Bank::Postpones);
     fence(url, RETRY, 1).has(&["Requested a retry of 1 unit", left]);
-    fence(url, RETRY, 0).has(&["Nothing was requested", "is postponed"]);
+    fence(url, RETRY, 0).has(&["Nothing changed", "is postponed"]);
 
     // It has attempts left, and is not overdue.
     service.start(2, payout().max_attempts(9), Bank::Fails).await;
     service.await_rows("attempts = 1 AND state = 'waiting'", 1).await;
-    fence(url, RETRY, 0).has(&["Nothing was requested", "not selected is failing"]);
+    fence(url, RETRY, 0).has(&["Nothing changed", "not selected is failing"]);
 }
 
 /// The statements store what a replica would.

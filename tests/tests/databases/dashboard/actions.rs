@@ -74,7 +74,8 @@ async fn only_a_post_from_the_same_origin_acts<D: TestDb>(db: D) {
     assert!(!is_paused(&db).await);
     // The second is behind a proxy that rewrites the host.
     for headers in [&[host, origin][..], &[("host", "pod:8080"), origin, SAME_ORIGIN[0]]] {
-        assert_eq!(send(&app, PAUSE, headers, Some("")).await.status, 303, "{headers:?}");
+        let form = format!("reason={}", headers.len());
+        assert_eq!(send(&app, PAUSE, headers, Some(&form)).await.status, 303, "{headers:?}");
     }
     assert!(is_paused(&db).await);
 }
@@ -100,7 +101,7 @@ async fn revoking_spares_a_run_that_started_after_the_confirmation<D: TestDb>(db
     let revoke = &get(&app, "/?lease=a").await.links("Revoke")[0];
     get(&app, revoke).await.shows(200, &["Revoke this lease?", r#"name="token" value="1""#]);
     db.sql("UPDATE fenced_job_leases SET fence_token = 2").await;
-    post(&app, revoke, "token=1").await.shows(409, &["Nothing was changed"]);
+    post(&app, revoke, "token=1").await.shows(409, &["Nothing changed"]);
     post(&app, revoke, "token=2").await.shows(200, &["was revoked"]);
     assert_eq!(db.fence_token("a").await, 3);
 }
@@ -160,7 +161,7 @@ async fn an_invalid_action_changes_nothing<D: TestDb>(db: D) {
         ("/?lease=a&action=rerun", ""),
         ("/?lease=a&action=trigger&job=other", ""),
     ] {
-        post(&app, url, form).await.shows(400, &["Nothing was changed"]);
+        post(&app, url, form).await.shows(400, &["Nothing changed"]);
     }
     assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 0);
 }
@@ -179,7 +180,7 @@ async fn running_work_is_cancelled_from_its_lease_or_its_job() {
         // The form of a job leaves out what has changed since it was shown.
         post(&app, link, "as_of=1&shown=1").await;
         assert_eq!(fence.admin().open_work(&Selector::all()).await.unwrap().len(), 1);
-        post(&app, link, "shown=1").await.shows(200, &["was cancelled"]).lacks("Cancel work");
+        post(&app, link, "shown=1").await.shows(200, &["Cancelled 1 unit"]).lacks("Cancel work");
         assert!(run.await.unwrap_err().is_lost());
     }
 }

@@ -1,7 +1,6 @@
 //! An operator's visit in headless Chromium, while a scheduler runs.
 
 use std::{
-    process::Stdio,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering::SeqCst},
@@ -10,21 +9,20 @@ use std::{
 };
 
 use axum::Router;
-use fantoccini::{Client, ClientBuilder, Locator};
 use fence_runtime::{Error, FenceCtx, dashboard::Dashboard, fenced_job};
 use fence_tests::{
     app::eventually,
+    rows,
     servers::{SqliteDb, TestDb},
     witness,
 };
-use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::json;
 use sqlx::Sqlite;
-use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    net::TcpListener,
-    process::{Child, Command},
-    sync::oneshot,
+use tokio::{net::TcpListener, sync::oneshot};
+
+use super::{
+    chromium::Browser,
+    client::{add_overdue_job, add_unfinished, with_leases},
 };
 
 const TENANTS: [&str; 3] = ["alba", "birch/../50%?", "cedar"];
@@ -158,7 +156,7 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     browser.until(&bars("2 unfinished, 1 done|2 unfinished, 1 done|3 done")).await;
     browser.until("document.querySelectorAll('.errors li').length === 1").await;
     browser.click("a[href*=retry]", "Retry this work?").await;
-    browser.click("button", "were requested").await;
+    browser.click("button", "was requested").await;
     eventually("the retries", || async { done().await == 9 }).await;
     browser.refresh_now().await;
     browser.until(&bars("3 done|3 done|3 done")).await;
@@ -207,7 +205,7 @@ async fn a_failing_period_shows_its_age_and_starts_with_retry() {
     browser.client.goto(&url).await.unwrap();
     browser.shows("without progress").await;
     browser.click("#failing a[href*=retry]", "Retry this work?").await;
-    browser.click("button", "were requested").await;
+    browser.click("button", "was requested").await;
     let done = "SELECT count(*) FROM fenced_job_done";
     eventually("the retry", || async { db.int(done).await == 1 }).await;
     browser.refresh_now().await;
@@ -263,78 +261,70 @@ async fn a_crashed_worker_shows_its_error_and_starts_with_a_button() {
     browser.client.close().await.unwrap();
 }
 
-struct Browser {
-    client: Client,
-    _driver: Child,
-}
+/// The elements that stick out of the screen or of their card, or whose text does.
+const OVERFLOWS: &str =
+    "[...document.querySelectorAll('main :is(a, button, input, small, dt, dd)')]
+    .filter(it => it.offsetParent && !it.closest('.timeline'))
+    .filter(it => {
+        const own = it.getBoundingClientRect();
+        const box = it.parentElement.closest('.card, .periods li') ?? document.body;
+        const outer = box.getBoundingClientRect();
+        const text = document.createRange();
+        text.selectNodeContents(it);
+        const right = Math.max(own.right, text.getBoundingClientRect().right);
+        const limit = it.matches('.card') ? own.right : outer.right;
+        return own.left < outer.left - 1 || right > limit + 1;
+    }).map(it => it.outerHTML)";
 
-impl Browser {
-    async fn start() -> Self {
-        let version = Command::new("chromedriver").arg("--version").output().await;
-        version.expect("to run this test, install Chromium and its `chromedriver`");
-        // However the test ends, the pipe closes. The shell then ends its own process group.
-        let script = r#"profile=$(mktemp -d) || exit; TMPDIR=$profile chromedriver --port=0 &
-            exec >/dev/null; cat; trap '' TERM; kill -TERM -$$; sleep 1; rm -rf "$profile""#;
-        let mut driver = Command::new("sh")
-            .args(["-c", script])
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(driver.stdout.as_mut().unwrap()).lines();
-        let url = loop {
-            let line = lines.next_line().await.unwrap().expect("chromedriver prints its port");
-            if let Some((_, port)) = line.split_once("successfully on port ") {
-                break format!("http://127.0.0.1:{}", port.trim_end_matches('.'));
-            }
-        };
-        let mut args = vec![
-            "--headless",
-            "--disable-gpu",
-            "--disable-dev-shm-usage",
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--no-proxy-server",
-            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-            "--window-size=1280,900",
-        ];
-        if rustix::process::geteuid().is_root() {
-            args.push("--no-sandbox");
-        }
-        let options = [("goog:chromeOptions".to_owned(), json!({ "args": args }))];
-        let mut builder = ClientBuilder::new(HttpConnector::new());
-        let client = builder.capabilities(options.into_iter().collect()).connect(&url).await;
-        Self { client: client.unwrap(), _driver: driver }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_survives_a_reload_an_outage_and_a_small_screen() {
+    let _machine = witness::whole_machine().await;
+    let browser = Browser::start().await;
+    let db = SqliteDb::open().await;
+    let (_, app) = with_leases(&db, &["tenant:7:billing"]).await;
+    add_overdue_job(&db, "tenant:7:billing").await;
+    for day in 1..=9 {
+        add_unfinished(&db, "tenant:7:billing", day, "failed: 503").await;
     }
+    let failed = "attempts=1, owner_token='o', outcome='failed: 503', retry_at=3";
+    db.sql(rows::work("tenant:7:billing", failed)).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, app).into_future());
+    let no_notice = "!document.getElementById('notice')";
 
-    async fn run(&self, script: &str) {
-        self.client.execute(script, vec![]).await.unwrap();
-    }
+    browser.client.goto(&url).await.unwrap();
+    browser.click("a[href*=pause]", "Pause every job?").await;
+    browser.click("button", "The pause has begun").await;
+    browser.click("a.name", "Recent periods").await;
+    browser.client.back().await.unwrap();
+    browser.shows("Jobs").await;
+    assert_eq!(browser.value(no_notice).await, true);
+    browser.client.refresh().await.unwrap();
+    assert_eq!(browser.value(no_notice).await, true);
+    browser.click("a[href*=resume]", "Resume every job?").await;
+    browser.click("button", "The pause has ended").await;
+    browser.until(no_notice).await;
 
-    /// As when the user returns to the tab.
-    async fn refresh_now(&self) {
-        self.run("document.dispatchEvent(new Event('visibilitychange'))").await;
-    }
+    // The form arrives when the outage ends, and no later refresh touches it.
+    db.sql("ALTER TABLE fenced_job_leases RENAME TO gone").await;
+    browser.client.goto(&format!("{url}?job=bill&action=dismiss")).await.unwrap();
+    browser.shows("Status unknown").await;
+    assert_eq!(browser.value("getComputedStyle(main).opacity").await, "1");
+    db.sql("ALTER TABLE gone RENAME TO fenced_job_leases").await;
+    browser.refresh_now().await;
+    browser.shows("Dismiss this work?").await;
+    browser.press("billed by hand").await;
+    browser.run("window.setTimeout = () => (window.isRefreshed = true)").await;
+    browser.refresh_now().await;
+    assert_eq!(browser.value("!window.isRefreshed").await, true);
+    assert_eq!(browser.value("document.forms[0].reason.value").await, "billed by hand");
 
-    async fn until(&self, condition: &str) {
-        let script = format!("return document.readyState === 'complete' && {condition}");
-        // A script fails if a navigation interrupts it.
-        let holds =
-            || async { self.client.execute(&script, vec![]).await.is_ok_and(|it| it == true) };
-        eventually(condition, holds).await;
+    browser.client.set_window_size(360, 800).await.unwrap();
+    for page in ["", "job=bill", "lease=tenant:7:billing", "search=", "job=bill&action=retry"] {
+        browser.client.goto(&format!("{url}?{page}")).await.unwrap();
+        browser.until("innerWidth === 360").await;
+        assert_eq!(browser.value(OVERFLOWS).await, json!([]), "{page}");
     }
-
-    async fn shows(&self, text: &str) {
-        self.until(&format!("document.body.innerText.includes({})", json!(text))).await;
-    }
-
-    async fn press(&self, keys: &str) {
-        self.client.active_element().await.unwrap().send_keys(keys).await.unwrap();
-    }
-
-    async fn click(&self, selector: &str, expected: &str) {
-        self.client.find(Locator::Css(selector)).await.unwrap().click().await.unwrap();
-        self.shows(expected).await;
-    }
+    browser.client.close().await.unwrap();
 }

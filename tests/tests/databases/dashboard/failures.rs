@@ -68,22 +68,13 @@ async fn unfinished_and_given_up_leases_are_counted_apart() {
     add_unfinished(&db, "a", 1, "failed").await;
     add_unfinished(&db, "a", 2, "failed").await;
     db.sql(rows::work("b", rows::DROPPED)).await;
-    for url in ["/", "/?search=bill"] {
+    for url in ["/", "/?search=bill", "/?job=bill"] {
         get(&app, url).await.shows(200, &["1 unfinished, 1 given up"]);
     }
     let tiles = ["Unfinished<b class=\"bad\">1<", "Given up<b class=\"bad\">1<"];
-    for url in ["/?job=bill", "/?search=", "/?health=ok"] {
+    for url in ["/?search=", "/?health=ok"] {
         get(&app, url).await.shows(200, &tiles);
     }
-}
-
-#[tokio::test]
-async fn a_resumed_lease_points_to_the_pause_of_its_job() {
-    let db = sqlite().await;
-    let (fence, app) = with_leases(&db, &["a"]).await;
-    add_overdue_job(&db, "a").await;
-    fence.admin().pause_job("bill", "prices").await.unwrap();
-    post(&app, "/?lease=a&action=resume", "").await.shows(200, &["prices", "list of jobs"]);
 }
 
 #[tokio::test]

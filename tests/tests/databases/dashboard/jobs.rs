@@ -37,7 +37,7 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D)
     assert_eq!(get(&app, "/?search=BIL").await.links("class=\"name\""), ["/?job=bill"]);
     let job = get(&app, &jobs.links("bill")[0]).await;
     job.shows(200, &["Unfinished: ", "<b>2</b>", "postgres://u:***@db/x"]).lacks("secret");
-    get(&app, &job.links("Unfinished<b")[0])
+    get(&app, &job.links("By lease")[0])
         .await
         .shows(200, &["Leases of ", "2 of 2"])
         .lacks("secret");
@@ -45,9 +45,9 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D)
     let dismiss = &job.links("Dismiss")[0];
     get(&app, dismiss).await.shows(200, &["Dismiss this work?", "name=\"as_of\"", "is down"]);
     add_unfinished(&db, "a", 2, "failed: later").await;
-    post(&app, &job.links("Retry")[0], "shown=2").await.shows(409, &["Nothing was changed"]);
+    post(&app, &job.links("Retry")[0], "shown=2").await.shows(409, &["Nothing changed"]);
     let after = post(&app, dismiss, "as_of=1&shown=2").await;
-    after.shows(200, &["was dismissed", "<b>1</b>", "later"]).lacks("is down");
+    after.shows(200, &["Dismissed ", "<b>1</b>", "later"]).lacks("is down");
     post(&app, &job.links("Retire")[0], "").await.shows(200, &["retired on 2"]).lacks(">Retry<");
 }
 
@@ -59,10 +59,10 @@ async fn the_button_of_a_period_dismisses_only_that_period<D: TestDb>(db: D) {
     }
     let buttons = get(&app, "/?lease=a").await.links("Dismiss");
     let third = buttons.iter().find(|link| link.contains("1970-01-04")).unwrap_or(&buttons[0]);
-    post(&app, third, "as_of=100&shown=1").await.shows(200, &["was dismissed"]);
+    post(&app, third, "as_of=100&shown=1").await.shows(200, &["Dismissed "]);
 
     let left = get(&app, "/?lease=a").await;
-    assert_eq!(left.links("Dismiss").len(), 6);
+    assert_eq!(left.links(">Dismiss").len(), 7, "one for each, and one for all");
     assert!(left.links("Dismiss").iter().all(|link| !link.contains("1970-01-04")));
 }
 
@@ -96,7 +96,7 @@ async fn the_actions_on_jobs_have_the_same_guards<D: TestDb>(db: D) {
             403
         );
         for vague in [format!("/?action={action}"), format!("/?job=bil&action={action}")] {
-            post(&app, &vague, "").await.shows(400, &["Nothing was changed"]);
+            post(&app, &vague, "").await.shows(400, &["Nothing changed"]);
         }
     }
     get(&app, "/?job=bil").await.shows(404, &["no job"]);
@@ -179,11 +179,14 @@ async fn failing_work_has_an_age_and_a_retry<D: TestDb>(db: D) {
     assert_eq!(age().await / 3600, 50);
     add_unfinished(&db, "a", 1, "failed: earlier").await;
     let job = get(&app, "/?job=bill").await;
-    job.shows(200, &["that is failing: ", ">1<", ">Retry<", "Oldest required work", "2d 2h"]);
-    let retry = &job.links("Retry")[1];
+    job.shows(
+        200,
+        &["Retry with failing work", "that is failing: ", ">1<", "Oldest required work", "2d 2h"],
+    );
+    let retry = &job.links("Retry")[0];
     let counts = ["<dt>Unfinished</dt><dd>1", "value=\"1\"", "<dt>Failing</dt><dd>1", "no rates"];
     get(&app, retry).await.shows(200, &counts);
-    post(&app, retry, "shown=1").await.shows(200, &["were requested"]);
+    post(&app, retry, "shown=1").await.shows(200, &["was requested"]);
     assert_eq!(db.int("SELECT count(request_id) FROM fenced_job_work").await, 2);
 }
 
@@ -201,13 +204,11 @@ async fn a_trigger_during_a_triggered_run_says_that_none_follows<D: TestDb>(db: 
     let (_, app) = with_leases(&db, &["a"]).await;
     db.sql(rows::schedule("a", "assigned_until=4e15, next_due_at=4e15")).await;
     let trigger = "/?lease=a&job=bill&action=trigger";
-    for _ in 0..2 {
-        post(&app, trigger, "").await.shows(200, &["was requested"]);
-    }
+    post(&app, trigger, "").await.shows(200, &["was requested"]);
     db.sql("UPDATE fenced_job_work SET state = 'running', attempts = 1, owner_token = 'owner'")
         .await;
     db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::UNEXPIRED)).await;
-    post(&app, trigger, "").await.shows(200, &["no further run follows"]);
+    post(&app, trigger, "").await.shows(409, &["no further run follows"]);
 }
 
 #[tokio::test]

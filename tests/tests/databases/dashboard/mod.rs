@@ -3,7 +3,11 @@
 mod actions;
 #[cfg(all(unix, feature = "servers"))]
 mod browser;
+#[cfg(all(unix, feature = "servers"))]
+mod chromium;
 mod client;
+mod effects;
+mod facts;
 mod failures;
 mod jobs;
 mod long_history;

@@ -76,7 +76,7 @@ async fn a_request_repairs_work_that_was_given_up<D: TestDb>(db: D) {
     await_rows(&db, PENDING, &["0"]).await;
     assert_eq!(
         rows(&db, RUNS).await,
-        ["failed 1", "failed 2", "failed 1", "failed 2", "succeeded 1"]
+        ["failed 1", "failed 2", "failed 3", "failed 4", "succeeded 5"]
     );
     assert!(fence.run(writing::<D>(LEASE, yearly())).await.unwrap_err().is_done());
     eventually("it is healthy", async || health(&fence, LEASE).await == Health::Ok).await;

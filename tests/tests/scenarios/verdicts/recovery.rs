@@ -76,6 +76,6 @@ async fn the_next_lease_ends_a_logged_outage_of_renewals(db: SqliteDb) {
     db.sql("DROP TRIGGER outage").await;
 
     let next = Parked::start(&fence, &log::lease("next"), HOUR).await;
-    eventually("the end is logged", async || has_logged("leases are renewed again")).await;
+    eventually("the end is logged", async || has_logged("leases can be renewed again")).await;
     next.end().await;
 }

@@ -73,7 +73,7 @@ pub(super) fn of_any_job(is_required: bool) -> Vec<Case> {
         case("long retry", daily(), &[Start, Crash, Wait(1), Start, Wait(12)], Failing),
         case("no replica", every(60), &[Start, Succeed, Wait(12)], Overdue).fails_from(6),
         case("hung", daily(), &[Start, SkipHours(13), Wait(7)], Overdue).fails_from(1),
-        case("rejected", Work::cron("@daily", "Mars"), &[Plan, Wait(12)], Overdue).fails_from(6),
+        case("rejected", Work::cron("@daily", "Mars"), &[Plan, Wait(12)], Overdue).fails_from(1),
         case("conflict", daily(), &[Start, Succeed, Conflict, Wait(7)], Overdue).fails_from(1),
         case("given up", one_attempt(), &[Start, Fail, Wait(7)], GivenUp).fails_from(1),
         case("errors", every(30), &[Start, Wait(1), Fail].repeat(9), GivenUp).fails_from(2),

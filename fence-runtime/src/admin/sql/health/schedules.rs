@@ -36,7 +36,7 @@ pub(crate) fn of_schedule(tables: &Tables, clock: &Clock) -> String {
     let is_late = is_late(tables, clock);
     format!(
         "CASE WHEN {IS_RETIRED} THEN {OK} WHEN {has_conflict} THEN {OVERDUE} \
-         WHEN {is_late} AND NOT {is_paused} THEN {OVERDUE} \
+         WHEN (s.state <> 'active' OR {is_late}) AND NOT {is_paused} THEN {OVERDUE} \
          WHEN s.state <> 'active' THEN {FAILING} WHEN {is_paused} THEN {PAUSED} ELSE {OK} END"
     )
 }

@@ -52,7 +52,7 @@ where
 }
 
 const NO_RENEWALS: &str = "leases cannot be renewed";
-const RENEWALS_AGAIN: &str = "leases are renewed again";
+const RENEWALS_AGAIN: &str = "leases can be renewed again";
 
 fn released<D: TestDb>() -> String {
     format!("SELECT count(*) FROM fenced_job_leases WHERE leased_until = {}", D::EXPIRED)

@@ -1,0 +1,77 @@
+//! A service that does not run its jobs is not ok, and a command says what it has changed.
+
+use std::time::Duration;
+
+use fence_runtime::{Work, admin::Verdict};
+use fence_tests::{conformance, jobs::token_of, parked::HOUR, rows, servers::TestDb};
+
+use crate::support::{self, fence, now, schedule};
+
+conformance! { on postgres, sqlite, mysql, mariadb:
+    an_empty_database_fails_the_check,
+    a_rejected_schedule_fails_the_check_at_once,
+    a_whole_key_selects_only_its_own_work,
+    a_repeated_command_changes_and_records_nothing,
+}
+
+async fn an_empty_database_fails_the_check<D: TestDb>(db: D) {
+    let service = db.fence().await;
+    let admin = service.admin();
+    admin.pause_all("a pause is no job").await.unwrap();
+    fence(db.url(), "status --check", 1).has(&["starts its scheduler"]);
+    assert_eq!(admin.check().await.unwrap(), Verdict::NoJobs);
+
+    // A paused lease needs attention, but no operator.
+    admin.pause_unknown_lease(&"a".parse().unwrap(), "audit").await.unwrap();
+    fence(db.url(), "status --check", 0);
+    fence(db.url(), "status --check --retired", 0);
+    assert!(admin.check().await.unwrap().is_ok());
+}
+
+async fn a_rejected_schedule_fails_the_check_at_once<D: TestDb>(db: D) {
+    let service = db.fence().await;
+    let work = Work::every(HOUR * 24 * 400, Duration::ZERO).name("archive");
+    let mut replica = service.scheduler().job(|| token_of("a").work(work.clone())).stepped();
+    replica.step().await;
+    fence(db.url(), "status --check", 1).has(&["rejected: ", "every"]);
+    assert_eq!(service.admin().check().await.unwrap(), Verdict::NeedsOperator { leases: 1 });
+}
+
+async fn add_payouts<D: TestDb>(db: &D) {
+    db.fence().await.run(token_of("a")).await.unwrap();
+    for key in ["payout:1", "payout:12", "payout:2", "payout:23"] {
+        let once = format!("{}, {}, has_scheduler=1", rows::ONCE, rows::UNFINISHED);
+        db.sql(rows::work("a", &format!("{once}, attempts=1, work_key='{key}'"))).await;
+    }
+}
+
+async fn a_whole_key_selects_only_its_own_work<D: TestDb>(db: D) {
+    add_payouts(&db).await;
+    fence(db.url(), "retry a --key payout:1 -m why -y", 0).has(&["a retry of 1 unit of"]);
+    fence(db.url(), "dismiss a --key payout:2 -m why -y", 0).has(&["Dismissed 1 unit "]);
+    fence(db.url(), "dismiss a --key payout:2 -m why -y", 0).has(&["Nothing changed"]);
+    fence(db.url(), "dismiss a --key payout: -m why -y", 0).has(&["Dismissed 3 units"]);
+}
+
+async fn a_repeated_command_changes_and_records_nothing<D: TestDb>(db: D) {
+    add_payouts(&db).await;
+    db.sql(schedule("b", now() + support::HOUR)).await;
+    let entries = || db.int("SELECT count(*) FROM fenced_job_history");
+    for command in [
+        "retry a --key payout:1 -y",
+        "dismiss a --key payout:2 -y",
+        "cancel a payout:12 -y",
+        "trigger b",
+        "pause a",
+        "resume a",
+        "pause --job bill",
+        "resume --all",
+        "retire b",
+    ] {
+        let command = format!("{command} -m why");
+        fence(db.url(), &command, 0);
+        let before = entries().await;
+        fence(db.url(), &command, 0).has(&["Nothing changed"]);
+        assert_eq!(entries().await, before, "{command}");
+    }
+}

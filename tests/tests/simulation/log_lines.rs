@@ -1,0 +1,115 @@
+//! The log and the errors say each thing once, and truly.
+
+use std::time::Duration;
+
+use fence_runtime::{Work, admin::Selector};
+use fence_tests::{conformance, jobs::job, log, parked::HOUR};
+use tokio::sync::oneshot;
+use tracing::Level;
+
+use crate::{
+    clock::Settable,
+    service::{DAY, LEASE, Service, daily},
+};
+
+conformance! { on sqlite:
+    a_successful_run_logs_one_line,
+    a_failing_optional_job_logs_one_error_until_its_next_success,
+    a_run_that_a_shutdown_drops_was_interrupted,
+    not_due_advises_only_what_helps,
+}
+
+fn logged(lease: &str, levels: &[Level]) -> Vec<String> {
+    let lines = log::about(lease).into_iter().filter(|it| !it.reports_blocking());
+    lines.filter(|it| levels.contains(&it.level)).map(|it| it.message).collect()
+}
+
+/// A new process does all that is due a day later.
+async fn next_day<D: Settable>(service: &mut Service<D>, lease: &str, work: &Work) {
+    service.wait(DAY).await;
+    service.restart().await;
+    service.scheduler().job(|| service.job(lease, work.clone())).run_due().await.unwrap();
+    service.fence.released().await;
+}
+
+async fn a_successful_run_logs_one_line<D: Settable>(db: D) {
+    log::capture();
+    let (mut service, lease) = (Service::new(db).await, log::lease("quiet"));
+    next_day(&mut service, &lease, &Work::every(DAY, Duration::ZERO).required(false)).await;
+    assert_eq!(logged(&lease, &[Level::INFO, Level::WARN]), ["the job has succeeded"]);
+}
+
+async fn a_failing_optional_job_logs_one_error_until_its_next_success<D: Settable>(db: D) {
+    log::capture();
+    let mut service = Service::new(db).await;
+    let every = || Work::every(DAY, Duration::ZERO).backoff(DAY * 2, DAY * 2);
+    for (work, expected) in [
+        (every().required(false), [1, 2]),
+        (every().required(false).max_attempts(1), [1, 2]),
+        (every().required(true).max_attempts(1), [4, 8]),
+    ] {
+        let lease = log::lease("provider");
+        for errors in expected {
+            service.fail(Some("503"));
+            for _ in 0..4 {
+                next_day(&mut service, &lease, &work).await;
+            }
+            service.fail(None);
+            next_day(&mut service, &lease, &work).await;
+            assert_eq!(logged(&lease, &[Level::ERROR]).len(), errors, "{work:?}");
+        }
+    }
+}
+
+async fn a_run_that_a_shutdown_drops_was_interrupted<D: Settable>(db: D) {
+    log::capture();
+    let (service, lease) = (Service::new(db).await, log::lease("slow"));
+    let (started, has_started) = oneshot::channel();
+    let endless = job(lease.clone(), |_| {
+        Box::pin(async {
+            started.send(()).unwrap();
+            std::future::pending::<anyhow::Result<()>>().await
+        })
+    });
+    let run = service.fence.start(endless).await.unwrap();
+    has_started.await.unwrap();
+    _ = service.fence.shutdown(Duration::ZERO).await;
+    run.await.unwrap_err();
+    let lines = logged(&lease, &[Level::INFO, Level::WARN, Level::ERROR]);
+    assert!(
+        matches!(&lines[..], [line] if line.starts_with("the job was interrupted")),
+        "{lines:?}"
+    );
+}
+
+async fn not_due_advises_only_what_helps<D: Settable>(db: D) {
+    let service = Service::new(db).await;
+    let refusal = async |lease: &str, work: &Work| {
+        service.fence.run(service.job(lease, work.clone())).await.unwrap_err().to_string()
+    };
+    let optional = daily().name("bill").required(false);
+    let direct = refusal(LEASE, &optional).await;
+    assert!(
+        direct.contains("2027-03-20T02:00:00Z") && direct.contains("`testing::occurrence`"),
+        "{direct}"
+    );
+    assert!(!direct.contains("`fence "), "{direct}");
+
+    for (lease, work, is_accepted) in [("a", optional, true), ("b", daily().required(true), false)]
+    {
+        service.scheduler().job(|| service.job(lease, work.clone())).stepped().step().await;
+        let error = refusal(lease, &work).await;
+        assert_eq!(error.contains("`fence trigger"), is_accepted, "{error}");
+        let triggered = service.admin.trigger(&lease.parse().unwrap(), None, "why").await;
+        assert_eq!(triggered.is_ok(), is_accepted);
+    }
+
+    let payout = Work::once("payout:1").max_attempts(3);
+    let postpones = job("c", |ctx| Box::pin(async { Err::<(), _>(ctx.postpone(HOUR)) }));
+    service.fence.run(postpones.work(payout.clone())).await.unwrap_err();
+    let error = refusal("c", &payout).await;
+    assert!(error.contains("postponed. To start it, use `fence retry c --key payout:1"), "{error}");
+    let unit = Selector::all().lease(&"c".parse().unwrap()).key("payout:1");
+    service.admin.retry(&unit, "why", |_| ()).await.unwrap();
+    service.fence.run(service.job("c", payout)).await.unwrap();
+}
