@@ -6,8 +6,7 @@ use self::Effect::{Changed, Unchanged};
 use super::link::{Action, Notice};
 use crate::{
     admin::{
-        Admin, CancelOutcome, LeaseReport, Obstacle, Request, Retried, Revocation, Selector,
-        WorkAction,
+        Admin, CancelOutcome, LeaseReport, Request, Retried, Revocation, Selector, WorkAction,
     },
     base::{
         error::{Error, ErrorKind},
@@ -97,14 +96,11 @@ pub(super) async fn perform(admin: Admin<()>, command: Command) -> Result<Effect
 async fn retry(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
     let Command { selector, reason, .. } = command;
     let retried = admin.retry(&selector.clone().with_failing(), reason, |_| ()).await?;
-    let Retried { requested, already_pending, already_due, obstacles } = &retried;
+    let Retried { requested, allowed, already_pending, already_due, obstacles } = &retried;
     Ok(match (*requested, obstacles.first_key_value()) {
         (1.., None) => Changed(Notice::Retried, Some(*requested)),
         (1.., Some(_)) => Changed(Notice::NotRetried, Some(*requested)),
-        // Without a scheduler, the retry of one unit lets the service's own `run` start it.
-        (0, Some((Obstacle::Once, _))) if command.lease.is_some() && !command.key.is_empty() => {
-            Changed(Notice::RunAllowed, None)
-        }
+        _ if *allowed > 0 => Changed(Notice::RunAllowed, None),
         _ if *already_pending > 0 => Unchanged("A retry is already pending.".into()),
         _ if *already_due > 0 => Unchanged("The next attempt is already running or due.".into()),
         (0, Some((obstacle, _))) => Unchanged(format!("That work {}.", obstacle.advice())),

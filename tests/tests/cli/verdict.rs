@@ -3,7 +3,13 @@
 use std::time::Duration;
 
 use fence_runtime::{Work, admin::Verdict};
-use fence_tests::{conformance, jobs::token_of, parked::HOUR, rows, servers::TestDb};
+use fence_tests::{
+    conformance,
+    jobs::{job, token_of},
+    parked::HOUR,
+    rows,
+    servers::TestDb,
+};
 
 use crate::support::{self, fence, now, schedule};
 
@@ -11,6 +17,9 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     an_empty_database_fails_the_check,
     a_rejected_schedule_fails_the_check_at_once,
     a_whole_key_selects_only_its_own_work,
+    a_date_selects_periods_beside_other_work_with_that_key,
+    a_retry_without_a_scheduler_says_what_it_allows,
+    a_repeated_cancellation_reports_the_run_that_it_revokes,
     a_repeated_command_changes_and_records_nothing,
 }
 
@@ -53,9 +62,35 @@ async fn a_whole_key_selects_only_its_own_work<D: TestDb>(db: D) {
     fence(db.url(), "dismiss a --key payout: -m why -y", 0).has(&["Dismissed 3 units"]);
 }
 
+async fn a_date_selects_periods_beside_other_work_with_that_key<D: TestDb>(db: D) {
+    db.fence().await.run(token_of("other").work(Work::once("2026-12-01"))).await.unwrap();
+    db.sql(schedule("b", now() + support::HOUR)).await;
+    db.sql(rows::work("b", &format!("{}, work_key='2026-12-01T02:30:00'", rows::UNFINISHED))).await;
+    fence(db.url(), "retry --job bill --key 2026-12-01 -m why -y", 0).has(&["a retry of 1 unit"]);
+}
+
+async fn a_retry_without_a_scheduler_says_what_it_allows<D: TestDb>(db: D) {
+    db.fence().await.run(token_of("a")).await.unwrap();
+    let failed = "cause='given_up', attempts=1, owner_token='o', backoff=1, retry_at=4e15";
+    db.sql(rows::work("a", &format!("{}, {failed}", rows::ONCE))).await;
+    fence(db.url(), "retry a --key k -m why -y", 0).has(&["next `run` can start k"]);
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_history").await, 1);
+}
+
+/// The first cancellation has marked the row, and then lost its connection.
+async fn a_repeated_cancellation_reports_the_run_that_it_revokes<D: TestDb>(db: D) {
+    let service = db.fence().await;
+    let endless = job("a", |_| Box::pin(std::future::pending::<anyhow::Result<()>>()));
+    let _run = service.start(endless.work(Work::once("k").max_attempts(3))).await.unwrap();
+    db.sql("UPDATE fenced_job_work SET state = 'dismissed', cause = 'cancelled'").await;
+    fence(db.url(), "cancel a k -m why -y", 0).has(&["Cancelled 1 unit", "revoked the runs of 1"]);
+}
+
 async fn a_repeated_command_changes_and_records_nothing<D: TestDb>(db: D) {
     add_payouts(&db).await;
     db.sql(schedule("b", now() + support::HOUR)).await;
+    let failing = "job='other', attempts=1, owner_token='o', outcome='failed: 503', retry_at=4e15";
+    db.sql(rows::work("b", &format!("{}, required=0, {failing}", rows::ONCE))).await;
     let entries = || db.int("SELECT count(*) FROM fenced_job_history");
     for command in [
         "retry a --key payout:1 -y",
@@ -66,7 +101,7 @@ async fn a_repeated_command_changes_and_records_nothing<D: TestDb>(db: D) {
         "resume a",
         "pause --job bill",
         "resume --all",
-        "retire b",
+        "retire b --job bill",
     ] {
         let command = format!("{command} -m why");
         fence(db.url(), &command, 0);

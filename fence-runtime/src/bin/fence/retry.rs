@@ -36,8 +36,6 @@ struct Confirmed {
     summary: UnfinishedSummary,
     /// The lines of its preview.
     shown: Vec<String>,
-    /// It is `once` work that no scheduler has, so the retry only lets the service start it.
-    allows_run: bool,
 }
 
 pub(crate) async fn run(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> Result<Report> {
@@ -90,7 +88,7 @@ fn headline(confirmed: &Confirmed, retried: &Retried, key: Option<&str>) -> Stri
     if confirmed.summary.total == 0 {
         return "Nothing changed: no selected work is unfinished or failing.".to_owned();
     }
-    if let Some(key) = key.filter(|_| confirmed.allows_run) {
+    if let Some(key) = key.filter(|_| retried.allowed > 0) {
         return format!("The service's next `run` can start {key}.");
     }
     let mut line = match retried.requested {
@@ -121,13 +119,11 @@ impl Retry<'_> {
             if total > 0 {
                 self.note_other_names(failing > 0).await?;
             }
-            let mut allows_run = false;
             if named_key(args).is_some() && self.count(&self.listed).await? < total - failing {
                 log("note: that work is waiting, dismissed or cancelled. Committed steps are \
                      skipped");
-                allows_run = summary.obstacles.contains_key(&Obstacle::Once);
             }
-            let confirmed = Confirmed { summary, shown, allows_run };
+            let confirmed = Confirmed { summary, shown };
             if total == 0 || args.work.selection.yes {
                 return Ok(Ok(confirmed));
             }

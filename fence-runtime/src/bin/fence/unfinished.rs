@@ -55,13 +55,22 @@ pub(crate) async fn narrow(
     }
     let selector = match key {
         // `payout:1` does not mean `payout:12` too.
-        Some(key) if admin.knows_work(&selector.clone().key(key)).await? => selector.key(key),
+        Some(key) if may_be_whole(key) && admin.knows_work(&selector.clone().key(key)).await? => {
+            selector.key(key)
+        }
         Some(prefix) => selector.key_prefix(prefix),
         None => selector,
     };
     let Some(time) = at else { return Ok(selector) };
     let now = admin.status(&StatusQuery::new().limit(1)).await?.now;
     Ok(selector.at(Clock { now, zone }.parse_time(time)?))
+}
+
+/// False for a text such as `payout:`, and for a date. That selects periods, even if other work has
+/// exactly that key.
+fn may_be_whole(key: &str) -> bool {
+    let is_year = |text: &str| text.len() == 4 && text.bytes().all(|byte| byte.is_ascii_digit());
+    key.ends_with(char::is_alphanumeric) && !key.split_once('-').is_some_and(|it| is_year(it.0))
 }
 
 /// The first rows, and then the errors of all.

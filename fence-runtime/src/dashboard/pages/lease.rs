@@ -221,10 +221,20 @@ fn bulk_buttons(view: View<'_>, report: &LeaseReport) -> Markup {
             footer.row {
                 "All unfinished work of " (name(job)) " on this lease"
                 .row.end {
-                    (view.action(Action::Retry, work.clone(), "Retry all"))
+                    @if let Some(text) = retry_label(report, job) {
+                        (view.action(Action::Retry, work.clone(), text))
+                    }
                     (view.action(Action::Dismiss, work, "Dismiss all"))
                 }
             }
         }
     }
+}
+
+/// A retry of a job's unfinished work also starts its failing work. `None` if it can start nothing.
+fn retry_label(report: &LeaseReport, job: &str) -> Option<&'static str> {
+    let rows = || report.jobs.iter().filter(|it| it.job == job);
+    rows().find(|it| is_unfinished_period(it) && it.obstacle.is_none_or(Obstacle::stores_retry))?;
+    let has_failing = rows().any(|it| !is_unfinished_period(it) && it.next_retry.is_some());
+    Some(if has_failing { "Retry all, with failing work" } else { "Retry all" })
 }
