@@ -170,7 +170,7 @@ fn expected_invoices(this_year: i64) -> Vec<String> {
             let runs: &[(u8, bool)] = match (tenant, year) {
                 ("failed", 2022 | 2023) | ("open", 2023) => &[(2, false)],
                 ("given_up", 2023) => &[],
-                ("requested", 2023) => &[(1, true)],
+                ("requested", 2023) => &[(2, true)],
                 ("succeeded", 2021) => &[(1, false), (1, true)],
                 _ => &[(1, false)],
             };

@@ -161,7 +161,7 @@ async fn a_scheduler_continues_it<D: TestDb>(db: D) {
     within("the scheduler catches up", async {
         while db.int(requests).await > 0
             || lines(&db, BEHIND).await.len() > STOPPED.len()
-            || lines(&db, RETRIED).await.len() < 3
+            || lines(&db, RETRIED).await.len() < 4
         {
             scheduler.step().await;
         }
@@ -184,8 +184,12 @@ async fn assert_continued<D: TestDb>(db: &D, fence: &Fence<D::Db>) {
                     GROUP BY lease, work_key, step HAVING count(*) > 1 ORDER BY 3";
     let rerun = ["rerun 2021-01-01T00:00:00 debit", "rerun 2021-01-01T00:00:00 done"];
     assert_eq!(lines(db, repeated).await, rerun);
-    let expected =
-        ["crashed 2023-01-01T00:00:00 2", "failed 2023-01-01T00:00:00 2", "once:failed payout 2"];
+    let expected = [
+        "crashed 2023-01-01T00:00:00 2",
+        "failed 2023-01-01T00:00:00 2",
+        "once:failed payout 2",
+        "retried 2023-01-01T00:00:00 3",
+    ];
     assert_eq!(lines(db, RETRIED).await, expected);
     let after_a_gap = "SELECT DISTINCT lease, work_key FROM effects e
         WHERE format = 7 AND period_start > 1600000000 AND NOT EXISTS (SELECT 1 FROM effects
