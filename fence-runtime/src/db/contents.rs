@@ -141,16 +141,16 @@ async fn checksum(
         Syntax::Sqlite => format!("quote({}) AS {alias}", quoted(column)),
         _ => format!("{} AS {alias}", quoted(column)),
     });
+    // With `is_large`, the first row shows that the others need not be read.
     let sql = format!(
-        "SELECT {} FROM {} {} LIMIT {}",
+        "SELECT {}, (SELECT 'yes' FROM {table} LIMIT 1 OFFSET {MAX_ROWS}) AS is_large \
+         FROM {table} {} LIMIT {MAX_ROWS}",
         Vec::from_iter(selected).join(", "),
-        table.quoted(dialect),
         cutoff.map(Cutoff::filter).unwrap_or_default(),
-        MAX_ROWS + 1
+        table = table.quoted(dialect),
     );
     let mut rows = conn.rows(&sql);
     let mut sum = 0_u64;
-    let mut count = 0;
     let mut bytes = 0;
     while let Some(row) = rows.try_next().await? {
         let mut hasher = DefaultHasher::new();
@@ -160,8 +160,7 @@ async fn checksum(
             value.hash(&mut hasher);
         }
         sum = sum.wrapping_add(hasher.finish());
-        count += 1;
-        if count > MAX_ROWS || bytes > MAX_BYTES {
+        if row.0.bytes("is_large")?.is_some() || bytes > MAX_BYTES {
             return Ok(None);
         }
     }
