@@ -173,7 +173,8 @@ impl Facts {
         let failures = count(&[End::Fails, End::Crashes, End::GivesUp]);
         let repeats = requests().filter(|it| it.2).count() as u32;
         ensure!(count(&[End::Succeeds]) <= repeats, "{key} ran again after its success");
-        ensure!(*attempt <= failures + 1, "{key} had attempt {attempt} after {failures} failures");
+        let earlier = failures + count(&[End::IsCancelled]);
+        ensure!(*attempt <= earlier + 1, "{key} had attempt {attempt} after {earlier} attempts");
         let most = setup.max_attempts * (requests().count() as u32 + 1);
         // Until its lease expires, a crashed run looks alive, so a newer generation interrupts it.
         let is_interrupted = |run: &&Run| {
