@@ -75,7 +75,10 @@ impl Jobs {
     fn of_work(&self, shown: &ShownWork, is_held: bool) -> JobStatus {
         let ShownWork { work: Judged { row, health, obstacle, .. }, outcome, .. } = shown;
         let cause = match (row.units, *health) {
-            (units @ 2.., _) => Some(format!("unfinished: {units} periods from {}", row.work_key)),
+            (units @ 2.., _) => {
+                let last = row.last_key.as_deref().unwrap_or_default();
+                Some(format!("unfinished: {units} periods from {} through {last}", row.work_key))
+            }
             _ if shown.is_listed => Some(format!("unfinished: {}", row.work_key)),
             (_, Health::Overdue) if self.lease_cause.is_some() => self.lease_cause.clone(),
             (_, Health::Overdue) if shown.is_hung => {

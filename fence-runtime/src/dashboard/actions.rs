@@ -1,6 +1,6 @@
 //! Confirms and performs an action.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::{
     Extension, Form,
@@ -14,13 +14,16 @@ use super::{
     Actor, Dashboard,
     command::{self, Command, Effect},
     handlers::{Failure, known_total},
-    link::{Action, Link},
+    link::{Action, Link, Notice},
     pages::{self, Page, View, confirm::Facts},
 };
 use crate::{
-    admin::{Selector, StatusQuery},
+    admin::{HistoryEntry, HistoryOutcome, HistoryQuery, Selector, StatusQuery},
     base::{error::ErrorKind, model::lease::LeaseName},
 };
+
+const UNCHANGED: &str = "Nothing changed";
+const UNKNOWN: &str = "The action may or may not have taken effect";
 
 #[derive(Deserialize)]
 pub(super) struct Confirmation {
@@ -28,7 +31,7 @@ pub(super) struct Confirmation {
     reason: String,
     /// The token of the run that the operator agreed to revoke.
     token: Option<i64>,
-    /// When the work that the operator agreed to close was read, in microseconds since 1970.
+    /// When the form's facts were read, in microseconds since 1970.
     as_of: Option<u64>,
     /// How many units the operator saw.
     shown: Option<u64>,
@@ -42,14 +45,19 @@ pub(super) async fn act(
 ) -> Response {
     let reason = form.reason.clone();
     let actor = actor.map(|Extension(Actor(name))| name);
-    let Failure(status, cause) = match dashboard.perform(&link, form, actor).await {
-        Ok(next) => return Redirect::to(&next.url()).into_response(),
-        Err(failure) => failure,
-    };
-    let page = if status.is_server_error() {
-        Page::unconfirmed(&cause, &reason, &link.subject())
-    } else {
-        Page::error("Nothing changed", &cause, &link.subject())
+    let back = link.subject();
+    let (status, page) = match dashboard.prepare(&link, form, actor).await {
+        Err(Failure(status, cause)) => (status, Page::error(UNCHANGED, &cause, &reason, &back)),
+        Ok(command) => match dashboard.perform(command).await {
+            Ok((notice, count)) => {
+                return Redirect::to(&Link { done: Some(notice), count, ..back }.url())
+                    .into_response();
+            }
+            Err(Failure(status, cause)) => {
+                let title = if status.is_server_error() { UNKNOWN } else { UNCHANGED };
+                (status, Page::error(title, &cause, &reason, &back))
+            }
+        },
     };
     let view = View { link: &link, has_actions: dashboard.has_actions };
     (status, Html(page.render(view, dashboard.label.as_deref()))).into_response()
@@ -63,6 +71,7 @@ impl Dashboard {
         if let Some(lease) = link.lease.clone().map(LeaseName::new).transpose()? {
             facts.lease = Some(self.report(&lease).await?);
             if let (Action::Rerun, Some(key)) = (action, &link.key) {
+                facts.earlier_rerun = self.earlier_request(link, None).await?;
                 facts.occurrence =
                     match self.admin.occurrence(&lease, link.job.as_deref(), key).await {
                         Err(error) if error.kind() != ErrorKind::Config => return Err(error.into()),
@@ -99,13 +108,13 @@ impl Dashboard {
         Ok(pages::confirm::page(view, action, &facts))
     }
 
-    /// Returns the page to show next.
-    async fn perform(
+    /// Rejects a form that no longer shows the state. It only reads.
+    async fn prepare(
         &self,
         link: &Link,
         form: Confirmation,
         actor: Option<String>,
-    ) -> Result<Link, Failure> {
+    ) -> Result<Command, Failure> {
         let (action, lease) =
             (self.allowed(link)?, link.lease.clone().map(LeaseName::new).transpose()?);
         if let Some((token, lease)) = form.token.zip(lease.as_ref())
@@ -120,37 +129,64 @@ impl Dashboard {
             let message = "More work is unfinished than the form showed. Check the job again.";
             return Err(Failure(StatusCode::CONFLICT, message.into()));
         }
-        // Otherwise a pause would create a lease or job whose name is mistyped.
+        let as_of = form.as_of.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_micros(it)));
+        if as_of.is_some()
+            && let Some(earlier) = self.earlier_request(link, as_of).await?
+        {
+            let message = format!(
+                "{} has requested this run since the form was opened. Check the history.",
+                earlier.holder
+            );
+            return Err(Failure(StatusCode::CONFLICT, message));
+        }
+        // Otherwise a pause would create a job whose name is mistyped.
         if matches!(action, Action::Pause | Action::Resume) {
             self.admin.check_names(&link.selector()?).await?;
+        }
+        // For any action, this also shows an outage before anything is written.
+        let pause = self.admin.own_pause(lease.as_ref(), link.job.as_deref()).await?;
+        if let Some(reason) = pause.filter(|_| action == Action::Pause) {
+            return Err(Failure(StatusCode::CONFLICT, format!("It is already paused: {reason}")));
         }
         let reason = match form.reason.trim() {
             "" => "from the dashboard".to_owned(),
             reason => reason.to_owned(),
         };
-        let as_of = form.as_of.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_micros(it)));
         let selector = as_of.into_iter().fold(link.selector()?, |it, time| it.as_of(time));
         let (job, key) = (link.job.clone(), link.key.clone().unwrap_or_default());
-        let command = Command {
-            action,
-            lease,
-            job,
-            key,
-            selector,
-            shown: form.shown.unwrap_or(0),
-            reason,
-            actor,
-        };
+        let shown = form.shown.unwrap_or(0);
+        Ok(Command { action, lease, job, key, selector, shown, reason, actor })
+    }
+
+    /// Returns what it has changed.
+    async fn perform(&self, command: Command) -> Result<(Notice, Option<u64>), Failure> {
         // In a task, so that a closed tab does not separate an action from its history entry.
         let effect = tokio::spawn(command::perform(self.admin.clone(), command))
             .await
             .map_err(|error| Failure(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))??;
         match effect {
-            Effect::Changed(notice, count) => {
-                Ok(Link { done: Some(notice), count, ..link.subject() })
-            }
+            Effect::Changed(notice, count) => Ok((notice, count)),
             Effect::Unchanged(why) => Err(Failure(StatusCode::CONFLICT, why)),
         }
+    }
+
+    /// The latest entry of the same trigger or rerun. Unlike other actions, these would run again.
+    async fn earlier_request(
+        &self,
+        link: &Link,
+        since: Option<SystemTime>,
+    ) -> Result<Option<HistoryEntry>, Failure> {
+        let outcome = match (link.action, since) {
+            (Some(Action::Rerun), _) => HistoryOutcome::Rerun,
+            (Some(Action::Trigger), Some(_)) => HistoryOutcome::Trigger,
+            _ => return Ok(None),
+        };
+        let lease = LeaseName::new(link.lease.clone().unwrap_or_default())?;
+        let mut query = HistoryQuery::new().lease(&lease).outcomes(&[outcome]).limit(1);
+        query = link.job.iter().fold(query, HistoryQuery::job);
+        query = link.key.iter().fold(query, HistoryQuery::work_key);
+        query = since.into_iter().fold(query, HistoryQuery::since);
+        Ok(self.admin.history(&query).await?.entries.pop())
     }
 
     fn allowed(&self, link: &Link) -> Result<Action, Failure> {

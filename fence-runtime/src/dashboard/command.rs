@@ -132,10 +132,13 @@ async fn unchanged(admin: &Admin<()>, action: Action, selector: &Selector) -> Ef
         Action::Retry => (WorkAction::Retry, "No selected work is unfinished or failing."),
         _ => (WorkAction::Dismiss, "That work is running, or is no longer unfinished."),
     };
+    if !selector.selects_work() {
+        return Unchanged(why.to_owned());
+    }
     // The action has its result already, so an error here must not change that.
     let advice = admin.advice(action, selector).await.unwrap_or_default();
-    let advice = advice.iter().map(|advice| format!(" {}.", sentence(advice)));
-    Unchanged(why.to_owned() + &String::from_iter(advice))
+    let advice = Vec::from_iter(advice.iter().map(|advice| sentence(advice) + "."));
+    Unchanged(if advice.is_empty() { why.to_owned() } else { advice.join(" ") })
 }
 
 fn requested(request: &Request, before: Option<LeaseReport>) -> Effect {

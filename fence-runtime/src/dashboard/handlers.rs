@@ -57,7 +57,7 @@ pub(super) async fn show(State(dashboard): State<Dashboard>, Query(link): Query<
             (status, Page::outage(cause))
         }
         Err(Failure(status, cause)) => {
-            (status, Page::error("This page cannot be shown", &cause, &Link::default()))
+            (status, Page::error("This page cannot be shown", &cause, "", &Link::default()))
         }
     };
     (status, Html(page.render(view, dashboard.label.as_deref()))).into_response()

@@ -16,6 +16,7 @@ conformance! { on sqlite:
     a_successful_run_logs_one_line,
     a_failing_optional_job_logs_one_error_until_its_next_success,
     a_run_that_a_shutdown_drops_was_interrupted,
+    a_period_that_has_run_is_not_reported_as_missed,
     not_due_advises_only_what_helps,
 }
 
@@ -80,6 +81,25 @@ async fn a_run_that_a_shutdown_drops_was_interrupted<D: Settable>(db: D) {
         matches!(&lines[..], [line] if line.starts_with("the job was interrupted")),
         "{lines:?}"
     );
+}
+
+async fn a_period_that_has_run_is_not_reported_as_missed<D: Settable>(db: D) {
+    log::capture();
+    let (mut service, lease) = (Service::new(db).await, log::lease("interrupted"));
+    let work = Work::every(DAY, Duration::ZERO).required(true).name("bill");
+    let endless = job(lease.clone(), |_| Box::pin(std::future::pending::<anyhow::Result<()>>()));
+    service.scheduler().job(|| service.job(&lease, work.clone())).run_due().await.unwrap();
+    service.wait(DAY).await;
+    let run = service.fence.start(endless.work(work.clone())).await.unwrap();
+    _ = service.fence.shutdown(Duration::ZERO).await;
+    run.await.unwrap_err();
+    service.wait(DAY).await;
+    next_day(&mut service, &lease, &work).await;
+
+    let listed = service.fence.admin().unfinished(&Default::default()).await.unwrap().work;
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| it.cause.as_str())), ["given_up", "missed"]);
+    let lines = logged(&lease, &[Level::WARN]);
+    assert_eq!(lines.iter().filter(|line| line.contains("not started")).count(), 1, "{lines:?}");
 }
 
 async fn not_due_advises_only_what_helps<D: Settable>(db: D) {

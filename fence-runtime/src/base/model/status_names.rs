@@ -224,8 +224,8 @@ named! {
 named! {
     #[doc = page!("api/admin.UnfinishedCause")]
     UnfinishedCause {
-        /// Its job gave it up, it used up `max_attempts`, or it was still failing when it left the
-        /// `catch_up` window.
+        /// Its job gave it up, it used up `max_attempts`, or it had started and not succeeded when
+        /// it left the `catch_up` window.
         GivenUp = "given_up",
         /// It had not started when more than `catch_up` later occurrences were due.
         Missed = "missed",

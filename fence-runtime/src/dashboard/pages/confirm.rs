@@ -11,12 +11,15 @@ use super::{
 };
 use crate::{
     admin::{
-        JobSummary, LeaseReport, Obstacle, OpenWork, PastOccurrence, UnfinishedCause,
+        HistoryEntry, JobSummary, LeaseReport, Obstacle, OpenWork, PastOccurrence, UnfinishedCause,
         UnfinishedSummary,
     },
     base::{error::Error, limits::LONGEST_NOTE},
     dashboard::link::{Action, Link},
 };
+
+/// How many units of work a cancellation names.
+const UNITS_NAMED: usize = 5;
 
 /// What the operator must know to decide.
 #[derive(Default)]
@@ -24,6 +27,7 @@ pub(crate) struct Facts {
     pub(crate) lease: Option<LeaseReport>,
     pub(crate) job: Option<JobSummary>,
     pub(crate) occurrence: Option<Result<PastOccurrence, Error>>,
+    pub(crate) earlier_rerun: Option<HistoryEntry>,
     pub(crate) work: Option<UnfinishedSummary>,
     /// The work that is waiting or running, and when it was read.
     pub(crate) open: Option<(SystemTime, Vec<OpenWork>)>,
@@ -48,7 +52,10 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
                 @if action == Action::Retry { (obstacles(work)) }
             }
             @if is_empty {
-                p.callout.plain { "No work is selected. It may have been resolved meanwhile." }
+                p.callout.plain {
+                    "No work is selected. It may have been resolved meanwhile."
+                    @if link.key.is_some() { " Otherwise check the key, which must be whole." }
+                }
             } @else {
                 p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
             }
@@ -70,7 +77,14 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
                 Some(Err(error)) => { p.callout.bad { (error) } }
                 _ => {}
             }
+            @if let Some(entry) = &facts.earlier_rerun {
+                p.callout.bad {
+                    b { "It was already rerun" } " by " (entry.holder) " at "
+                    (utc(entry.started_at, "%F %T UTC")) "."
+                }
+            }
             @if let Some(report) = report.filter(|_| is_request) {
+                (as_of(report.now))
                 @if report.has_pause() {
                     p.callout.held { "The lease is paused, so the run waits until it is resumed." }
                 }
@@ -93,6 +107,12 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
     Page { title: question.into(), main, refresh: Refresh::Never }
 }
 
+/// Keeps the action from affecting what has happened after this time.
+fn as_of(time: SystemTime) -> Markup {
+    let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    html! { input type="hidden" name="as_of" value=(time.as_micros()); }
+}
+
 fn is_from_absence(work: &UnfinishedSummary) -> bool {
     let is_skipped = work.obstacles.contains_key(&Obstacle::NeedsKey);
     !is_skipped && work.errors.iter().any(|it| it.cause == UnfinishedCause::WhileRetired)
@@ -102,12 +122,13 @@ fn is_from_absence(work: &UnfinishedSummary) -> bool {
 fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
     let occurrence = facts.occurrence.as_ref().and_then(|it| it.as_ref().ok());
     let revoked = facts.lease.iter().flat_map(|it| &it.lease).find(|_| action == Action::Revoke);
+    let counts_work = facts.work.is_some() || facts.open.is_some();
     html! {
         dl {
             @if let Some(lease) = &link.lease { dt { "Lease" } dd { (name(lease)) } }
             @else if facts.work.is_some() { dt { "Leases" } dd { "all of this job" } }
             @if let Some(job) = &link.job { dt { "Job" } dd { (name(job)) } }
-            @if let Some(job) = facts.job.as_ref().filter(|_| facts.work.is_none()) {
+            @if let Some(job) = facts.job.as_ref().filter(|_| !counts_work) {
                 dt { "Leases" } dd { (count(job.leases - job.retired)) }
             }
             @if let Some(key) = occurrence.map(|it| &it.work_key).or(link.key.as_ref()) {
@@ -133,8 +154,11 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                     (count(open.len() as u64))
                     // One unit is cancelled whatever has happened to it since.
                     @if link.lease.is_none() || link.key.is_none() {
-                        @let time = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-                        input type="hidden" name="as_of" value=(time.as_micros());
+                        (as_of(*now))
+                        @for unit in open.iter().take(UNITS_NAMED) {
+                            small { (name(&unit.work_key)) " on " (name(&unit.lease)) }
+                        }
+                        @if open.len() > UNITS_NAMED { small { "and others" } }
                     }
                     input type="hidden" name="shown" value=(open.len());
                 }
@@ -143,10 +167,7 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                 dt { "Unfinished" }
                 dd {
                     (count(work.total - work.failing))
-                    @if action == Action::Dismiss {
-                        @let time = work.now.duration_since(UNIX_EPOCH).unwrap_or_default();
-                        input type="hidden" name="as_of" value=(time.as_micros());
-                    }
+                    @if action == Action::Dismiss { (as_of(work.now)) }
                     input type="hidden" name="shown" value=(work.total - work.failing);
                 }
                 @if work.failing > 0 { dt { "Failing" } dd { (count(work.failing)) } }

@@ -38,8 +38,11 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
     let pause = summary.and_then(|it| it.pause.as_ref());
     let button = |action: Action| view.action(action, Link::job(job), action_label(action));
     let failure = summary.and_then(|it| it.latest_failure.as_ref());
-    // A replica that still runs the job would revive it.
-    let seems_removed = late.iter().any(|it| it.actions.contains(&WorkAction::Retire));
+    // The button retires the job on all its leases. A replica that still has it would revive it.
+    let is_late_everywhere =
+        summary.is_some_and(|it| it.late + it.with_pause + it.retired >= it.leases);
+    let can_retire = |it: &JobStatus| it.actions.contains(&WorkAction::Retire);
+    let seems_removed = is_late_everywhere && late.iter().any(can_retire);
     // A continuous job has this button beside its failure.
     let to_trigger = lease_to_trigger.as_deref().filter(|_| !is_continuous(periods));
     let main = html! {
@@ -59,8 +62,11 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
         @if let Some(reason) = pause { p.callout.held #pause { b { "Paused: " } (reason) } }
         (other_pauses(view, job, facts))
         @if let Some(failure) = failure { (latest_failure(view, job, failure, page, periods)) }
-        @if let Some(cause) = late.iter().find_map(conflict) {
+        @if let Some(cause) = late.iter().find_map(|it| cause(it, "conflict")) {
             p.callout.warn #conflict { (cause) }
+        }
+        @if let Some(cause) = late.iter().find_map(|it| cause(it, "rejected")) {
+            p.callout.bad #rejected { (cause) }
         }
         @if !periods.periods.is_empty() {
             (periods::section(view, job, periods, summary.map_or(0, |it| it.leases - it.retired)))
@@ -94,8 +100,9 @@ fn other_pauses(view: View<'_>, job: &str, facts: &Facts) -> Markup {
     }
 }
 
-fn conflict(job: &JobStatus) -> Option<String> {
-    job.cause.as_deref().filter(|cause| cause.starts_with("conflict")).map(sentence)
+/// The entry's cause, if it is of this kind.
+fn cause(job: &JobStatus, kind: &str) -> Option<String> {
+    job.cause.as_deref().filter(|cause| cause.starts_with(kind)).map(sentence)
 }
 
 fn latest_failure(

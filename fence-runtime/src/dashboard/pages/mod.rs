@@ -52,25 +52,12 @@ impl Page {
         Self { title: "Status unknown".into(), main, refresh: Refresh::Outage(cause) }
     }
 
-    pub(super) fn error(title: &str, cause: &str, back: &Link) -> Self {
+    /// `reason` is what the operator has typed into a form, if anything.
+    pub(super) fn error(title: &str, cause: &str, reason: &str, back: &Link) -> Self {
         let main = html! {
             .card.confirm {
                 h1 { (title) }
                 p.callout.bad { (cause) }
-                p { a.button href=(back) { "Back" } }
-            }
-        };
-        Self { title: title.into(), main, refresh: Refresh::Never }
-    }
-
-    /// For an action whose result is unknown. It keeps the reason that the operator has typed.
-    pub(super) fn unconfirmed(cause: &str, reason: &str, back: &Link) -> Self {
-        let title = "The action may or may not have taken effect";
-        let main = html! {
-            .card.confirm {
-                h1 { (title) }
-                p.callout.bad { (cause) }
-                p { "Check the history before you repeat it." }
                 @if !reason.is_empty() { dl { dt { "Your reason" } dd { (reason) } } }
                 p { a.button href=(back) { "Back" } }
             }

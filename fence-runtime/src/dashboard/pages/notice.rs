@@ -54,10 +54,9 @@ fn describe(notice: Notice, count: u64) -> (&'static str, String) {
         Notice::Cancelled => {
             ("good", format!("Cancelled {work}. No write of it commits any more."))
         }
-        Notice::PartlyCancelled => (
-            "warn",
-            format!("Cancelled {work}. The rest has started or ended an attempt meanwhile."),
-        ),
+        Notice::PartlyCancelled => {
+            ("warn", format!("Cancelled {work}. The rest has ended or changed meanwhile."))
+        }
         Notice::CompletedFirst => {
             ("warn", format!("Cancelled {work}. Other work was completed first: see the history."))
         }

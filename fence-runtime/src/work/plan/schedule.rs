@@ -369,7 +369,8 @@ fn objection(
     };
     let deadline = rules.policy.start_within.filter(|it| now - times.at - delay > micros(*it));
     match (is_outdated, deadline) {
-        (true, _) if row.attempts == 0 => Some((Missed, MISSED.into())),
+        // An interruption or a postponement costs no attempt, but its run may have had effects.
+        (true, _) if row.attempts == 0 && row.outcome.is_none() => Some((Missed, MISSED.into())),
         (true, _) => Some((GivenUp, "it had not succeeded when a later one was due".into())),
         (_, Some(limit)) => Some((TooLate, format!("`start_within` ({limit:?}) has passed"))),
         _ => None,

@@ -74,8 +74,8 @@ async fn only_a_post_from_the_same_origin_acts<D: TestDb>(db: D) {
     assert!(!is_paused(&db).await);
     // The second is behind a proxy that rewrites the host.
     for headers in [&[host, origin][..], &[("host", "pod:8080"), origin, SAME_ORIGIN[0]]] {
-        let form = format!("reason={}", headers.len());
-        assert_eq!(send(&app, PAUSE, headers, Some(&form)).await.status, 303, "{headers:?}");
+        post(&app, "/?lease=a&action=resume", "").await;
+        assert_eq!(send(&app, PAUSE, headers, Some("")).await.status, 303, "{headers:?}");
     }
     assert!(is_paused(&db).await);
 }

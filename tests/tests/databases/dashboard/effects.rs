@@ -1,7 +1,10 @@
 //! An action changes exactly what was chosen, and says what it has changed.
 
+use std::time::Duration;
+
 use axum::Router;
-use fence_tests::{conformance, rows, servers::TestDb};
+use fence_runtime::{Work, dashboard::Dashboard};
+use fence_tests::{conformance, jobs::token_of, parked::HOUR, rows, servers::TestDb};
 
 use super::client::{add_overdue_job, add_unfinished, get, post, with_leases};
 
@@ -10,6 +13,11 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_form_without_work_cannot_be_submitted,
     one_period_of_a_range_is_retried_or_dismissed,
     closing_one_unit_leaves_the_others,
+    a_form_requests_one_run,
+    a_second_pause_keeps_the_first_reason,
+    one_invalid_tenant_does_not_retire_the_others,
+    a_cancellation_names_its_work,
+    an_outage_before_the_action_changes_nothing,
 }
 
 const DAY: i64 = 86_400_000_000;
@@ -55,7 +63,7 @@ async fn a_repeated_action_says_that_nothing_changed<D: TestDb>(db: D) {
         repeat(&db, &app, &format!("/?action={action}&{subject}"), notice, why).await;
     }
     let resolved = post(&app, &format!("/?action=retry&{}", unit(3)), "").await;
-    resolved.shows(409, &["Nothing changed", "No selected work is unfinished"]);
+    resolved.shows(409, &["Nothing changed", "is dismissed"]);
 }
 
 async fn a_form_without_work_cannot_be_submitted<D: TestDb>(db: D) {
@@ -105,4 +113,62 @@ async fn closing_one_unit_leaves_the_others<D: TestDb>(db: D) {
     assert_eq!(buttons.len(), 1, "{buttons:?}");
     post(&app, &buttons[0], "shown=1").await.shows(200, &["payout"]).lacks("Given up");
     assert_eq!(db.int(UNFINISHED).await, 1);
+}
+
+async fn a_form_requests_one_run<D: TestDb>(db: D) {
+    let fence = db.builder(db.pool().clone()).history(HOUR).build().await.unwrap();
+    let app = Dashboard::new(fence.admin()).actions(true).router();
+    let work = Work::every(HOUR * 24 * 365, Duration::ZERO).name("bill");
+    let run_due = async || {
+        let runs = fence.scheduler().job(|| token_of("a").work(work.clone())).run_due().await;
+        fence.released().await;
+        runs.unwrap().succeeded
+    };
+    assert_eq!(run_due().await, 1);
+    let page = get(&app, "/?lease=a").await;
+    for url in [&page.links("Rerun")[0], &page.links("Run now")[0]] {
+        let form = get(&app, url).await;
+        let time = form.lacks("already rerun").html.split_once("as_of\" value=\"").unwrap().1;
+        let fields = format!("as_of={}", time.split('"').next().unwrap());
+        post(&app, url, &fields).await.shows(200, &["was requested"]);
+        assert_eq!(run_due().await, 1);
+        post(&app, url, &fields).await.shows(409, &["since the form was opened"]);
+        assert_eq!(run_due().await, 0);
+    }
+    get(&app, &page.links("Rerun")[0]).await.shows(200, &["It was already rerun"]);
+}
+
+async fn a_second_pause_keeps_the_first_reason<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    add_overdue_job(&db, "a").await;
+    for subject in ["lease=a", "job=bill", "all=true"] {
+        let url = format!("/?action=pause&{subject}");
+        post(&app, &url, "reason=wrong+prices").await.shows(200, &["wrong prices"]);
+        post(&app, &url, "reason=other").await.shows(409, &["paused: wrong prices", "other"]);
+    }
+    assert_eq!(db.int(ENTRIES).await, 3);
+}
+
+async fn one_invalid_tenant_does_not_retire_the_others<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a", "b"]).await;
+    let later = "assigned_until=4e15, due_after=4e15, next_due_at=4e15";
+    db.sql(rows::schedule("a", later)).await;
+    let rejected = "state='rejected', error='no such zone', overdue_at=1";
+    db.sql(rows::schedule("b", &format!("{later}, {rejected}"))).await;
+    get(&app, "/?job=bill").await.shows(200, &["Rejected: no such zone"]).lacks("action=retire");
+}
+
+async fn a_cancellation_names_its_work<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    db.sql(rows::work("a", &format!("{}, work_key='payout:4'", rows::ONCE))).await;
+    get(&app, "/?job=bill&action=cancel").await.shows(200, &["payout:4 on a"]);
+}
+
+async fn an_outage_before_the_action_changes_nothing<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    db.sql("ALTER TABLE fenced_job_leases RENAME TO gone").await;
+    for action in ["all=true&action=pause", "job=bill&action=dismiss"] {
+        let page = post(&app, &format!("/?{action}"), "reason=audit").await;
+        page.shows(503, &["Nothing changed", "audit"]).lacks("may or may not");
+    }
 }

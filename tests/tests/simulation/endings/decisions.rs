@@ -159,7 +159,7 @@ async fn a_success_or_a_later_decision_counts<D: Settable>(db: D) {
 
 async fn a_postponed_occurrence_obeys_its_schedule<D: Settable>(db: D) {
     for (work, has_steps, delay, listed) in [
-        (billing(), false, DAY * 2, &["missed x1 0 postponed"][..]),
+        (billing(), false, DAY * 2, &["given_up x1 0 postponed"][..]),
         (billing().catch_up(1).start_within(HOUR), false, HOUR * 2, &["too_late x1 0 postponed"]),
         (billing().catch_up(1), false, DAY, &[]),
         (billing(), true, DAY, &[]),
