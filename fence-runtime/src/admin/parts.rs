@@ -42,6 +42,16 @@ impl JobSummary {
     pub fn parts(&self) -> Vec<Part> {
         split(|health| self.count(health), self.unfinished_leases)
     }
+
+    /// Such as `5 overdue in all`, if some of those leases are in a more urgent part.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn totals(&self) -> Vec<String> {
+        let paused = if self.pause.is_some() { 0 } else { self.with_pause };
+        let totals = [(self.late, Health::Overdue), (paused, Health::Paused)].into_iter();
+        let hidden = totals.filter(|(total, health)| *total > self.count(*health));
+        hidden.map(|(total, health)| format!("{total} {health} in all")).collect()
+    }
 }
 
 fn split(count: impl Fn(Health) -> u64, unfinished: u64) -> Vec<Part> {

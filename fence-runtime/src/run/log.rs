@@ -103,6 +103,7 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
         (_, WorkEnd::Failed | WorkEnd::GivenUp(_)) if is_unattended || is_unknown => {
             log!(error, "the job has {what}{advice}");
         }
+        (_, WorkEnd::Lost) => log!(warn, "the job has ended without its lease"),
         _ => log!(warn, "the job has {what}{advice}"),
     }
 }

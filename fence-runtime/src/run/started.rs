@@ -1,6 +1,6 @@
 //! Passes a run's verdict to its release and its metrics, also if the caller drops the run.
 
-use std::fmt::Display;
+use std::{fmt::Display, sync::atomic::Ordering::SeqCst};
 
 use tokio::time::Instant;
 use tracing::{Span, warn};
@@ -107,6 +107,9 @@ impl Drop for Started<'_> {
         let verdict = self.holding.run().state.read(|state| state.verdict(JobEnd::Cancelled));
         self.store(self.ending(&verdict, &"the run was dropped"));
         let run = self.holding.run();
+        if run.is_under_test.load(SeqCst) {
+            return;
+        }
         let _entered = run.telemetry().fence_span().entered();
         warn!(
             target: TARGET, lease = %run.id.name, token = %run.id.token, job = &*run.info.job,

@@ -51,7 +51,7 @@ async fn the_status_of_finished_once_work_names_the_history<D: TestDb>(db: D) {
     replica.run(token_of("payout:1").work(Work::once("pay").name("pay"))).await.unwrap();
 
     let shown = fence(db.url(), "status --job pay", 0);
-    shown.has(&["No lease matches. Finished one-off work is not kept by its job's name"]);
+    shown.has(&["No lease matches. One-off work that is done or closed is not listed by its job"]);
     assert_eq!(shown.advice(), "fence history --job pay");
     fence(db.url(), "history --job pay", 0).has(&["payout:1", "succeeded"]);
 

@@ -21,6 +21,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_retry_without_a_scheduler_says_what_it_allows,
     a_repeated_cancellation_reports_the_run_that_it_revokes,
     a_repeated_command_changes_and_records_nothing,
+    closed_work_shows_its_end_and_leaves_its_jobs_count,
 }
 
 async fn an_empty_database_fails_the_check<D: TestDb>(db: D) {
@@ -109,4 +110,27 @@ async fn a_repeated_command_changes_and_records_nothing<D: TestDb>(db: D) {
         fence(db.url(), &command, 0).has(&["Nothing changed"]);
         assert_eq!(entries().await, before, "{command}");
     }
+}
+
+async fn closed_work_shows_its_end_and_leaves_its_jobs_count<D: TestDb>(db: D) {
+    let service = db.fence().await;
+    for (lease, attempts) in [("a", 1), ("b", 2), ("c", 1)] {
+        let failing = job(lease, |_| Box::pin(async { Err::<(), _>("503") }));
+        let work = Work::once("payout:7").name("pay").required(true).max_attempts(attempts);
+        service.run(failing.work(work)).await.unwrap_err();
+    }
+    service.released().await;
+    fence(db.url(), "dismiss a -m why -y", 0);
+    fence(db.url(), "cancel b payout:7 -m why -y", 0);
+    let ends = ["payout:7 was dismissed", "payout:7 was cancelled"];
+    assert_eq!(fence(db.url(), "status", 0).has(&ends).count("payout:7 was"), 2);
+    fence(db.url(), "status b", 0).has(&[ends[1], "failed: 503"]);
+    assert_eq!(fence(db.url(), "jobs --job pay --json", 0).each("jobs", "leases"), [1]);
+    assert_eq!(fence(db.url(), "status --job pay --json", 0).each("leases", "name"), ["c"]);
+
+    // The end of a later run has nothing to do with that work.
+    let postpones = job("a", |ctx| Box::pin(async { Err::<(), _>(ctx.postpone(HOUR)) }));
+    service.run(postpones).await.unwrap_err();
+    service.released().await;
+    fence(db.url(), "status a", 0).lacks("was dismissed");
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Work, admin::Selector};
+use fence_runtime::{Work, admin::Selector, testing};
 use fence_tests::{conformance, jobs::job, log, parked::HOUR};
 use tokio::sync::oneshot;
 use tracing::Level;
@@ -18,6 +18,8 @@ conformance! { on sqlite:
     a_run_that_a_shutdown_drops_was_interrupted,
     a_period_that_has_run_is_not_reported_as_missed,
     not_due_advises_only_what_helps,
+    a_cancelled_run_has_not_failed,
+    an_injected_crash_gives_no_advice,
 }
 
 fn logged(lease: &str, levels: &[Level]) -> Vec<String> {
@@ -132,4 +134,34 @@ async fn not_due_advises_only_what_helps<D: Settable>(db: D) {
     let unit = Selector::all().lease(&"c".parse().unwrap()).key("payout:1");
     service.admin.retry(&unit, "why", |_| ()).await.unwrap();
     service.fence.run(service.job("c", payout)).await.unwrap();
+}
+
+async fn a_cancelled_run_has_not_failed<D: Settable>(db: D) {
+    log::capture();
+    let (service, lease) = (Service::new(db).await, log::lease("cancelled"));
+    let (cancelled, is_cancelled) = oneshot::channel();
+    let payout = job(lease.clone(), |ctx| {
+        Box::pin(async {
+            is_cancelled.await?;
+            ctx.complete(async |_| anyhow::Ok(())).await
+        })
+    });
+    let run = service.fence.start(payout.work(Work::once("k").max_attempts(3))).await.unwrap();
+    let unit = Selector::all().lease(&lease.parse().unwrap());
+    service.admin.cancel(&unit, HOUR, "wrong account").await.unwrap();
+    _ = cancelled.send(());
+    run.await.unwrap_err();
+    let lines = logged(&lease, &[Level::WARN, Level::ERROR]);
+    assert_eq!(lines, ["lease lost", "the job has ended without its lease"]);
+}
+
+async fn an_injected_crash_gives_no_advice<D: Settable>(db: D) {
+    log::capture();
+    let (fence, lease) = (db.fence().await, log::lease("explored"));
+    let commits =
+        || job(lease.clone(), |ctx| Box::pin(async { ctx.begin().await?.commit().await }));
+    testing::explore(&fence, async || Ok(()), commits, async || Ok(())).await.unwrap();
+    let lines = logged(&lease, &[Level::WARN]);
+    assert!(lines.iter().any(|line| line == "lease lost"), "{lines:?}");
+    assert!(!lines.iter().any(|line| line.contains("Fence::start")), "{lines:?}");
 }

@@ -3,6 +3,7 @@
 use crate::db::{Dialect, List, Row, Tables, response::invalid, statement::Syntax};
 
 pub(crate) mod actions;
+pub(crate) mod closed;
 pub(crate) mod conflicts;
 pub(crate) mod delays;
 pub(crate) mod failing;

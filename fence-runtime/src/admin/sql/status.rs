@@ -85,8 +85,11 @@ impl NameFilter {
         sets.extend(self.with_job.as_deref().map(|it| dialect.key(it)).map(|job| {
             format!(
                 "SELECT lease_name FROM {} WHERE is_shared IN (0, 1) AND job = {job} \
-                 UNION SELECT lease_name FROM {work} WHERE schedule_id IS NULL AND job = {job}",
-                tables.names()
+                 UNION SELECT w.lease_name FROM {work} w{} \
+                    WHERE w.schedule_id IS NULL AND w.job = {job} AND {}",
+                tables.names(),
+                health::lease_of(tables, "w"),
+                is_shown(tables)
             )
         }));
         sets.extend(

@@ -229,7 +229,7 @@ named! {
         GivenUp = "given_up",
         /// It had not started when more than `catch_up` later occurrences were due.
         Missed = "missed",
-        /// It could not start within `start_within`.
+        /// It was not done when `start_within` ended, so no further attempt could start.
         TooLate = "too_late",
         /// It was due when its job was [retired](crate::Admin::retire), or its tenant left the
         /// list.

@@ -61,7 +61,8 @@ pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {
 /// `2 unfinished, 5 ok`.
 pub(super) fn health_on_leases(job: &JobSummary) -> String {
     let parts = job.parts().into_iter().filter(|it| it.leases > 0);
-    Vec::from_iter(parts.map(|it| format!("{} {}", count(it.leases), it.word))).join(", ")
+    let parts = Vec::from_iter(parts.map(|it| format!("{} {}", count(it.leases), it.word)));
+    [vec![parts.join(", ")], job.totals()].concat().join("; ")
 }
 
 fn row(view: View<'_>, page: &JobsPage, job: &JobSummary) -> Markup {

@@ -257,11 +257,13 @@ pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
     }
 }
 
-/// How the lease's latest run ended, unless it succeeded or was dismissed.
+/// How the lease's latest run ended, unless it succeeded, and what has become of its work.
 pub(super) fn last_failure(report: &LeaseReport) -> Option<String> {
     let outcome = report.lease.as_ref()?.outcome.as_deref()?;
-    (!matches!(outcome, SUCCEEDED | "retired" | "postponed"))
-        .then(|| format!("Last run {}", explain(outcome)))
+    let failure = (!matches!(outcome, SUCCEEDED | "retired" | "postponed"))
+        .then(|| format!("Last run {}", explain(outcome)));
+    let parts = report.closed_work.clone().into_iter().chain(failure);
+    parts.reduce(|closed, failure| format!("{closed}. {failure}"))
 }
 
 fn explain(outcome: &str) -> &str {

@@ -43,6 +43,8 @@ pub(crate) struct Run {
     pub(crate) has_read_period: AtomicBool,
     /// Set when the job's body ends or begins to linger, whichever comes first.
     pub(crate) body_end: OnceLock<BodyEnd>,
+    /// The test kit may drop it, to simulate a crash.
+    pub(crate) is_under_test: AtomicBool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -74,6 +76,7 @@ impl Run {
             starts_at: None,
             has_read_period: false.into(),
             body_end: OnceLock::new(),
+            is_under_test: false.into(),
         }
     }
 

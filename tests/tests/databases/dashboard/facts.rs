@@ -24,6 +24,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_and_its_lease_show_each_others_pause,
     a_paused_job_has_no_next_run,
     the_oldest_run_of_a_page_shows_its_takeover,
+    a_job_counts_overdue_leases_that_have_unfinished_work_too,
+    a_lease_shows_that_its_failed_work_was_dismissed,
 }
 
 const LATER: &str = "assigned_until=4e15, due_after=4e15, next_due_at=4e15";
@@ -150,6 +152,31 @@ async fn the_oldest_run_of_a_page_shows_its_takeover<D: TestDb>(db: D) {
     get(&app, &second.links("Next page")[0]).await.shows(200, &["id=\"run-1\"", "Page 3"]);
     let empty = get(&app, "/?lease=a&history=all&day=2027-01-01").await;
     empty.shows(200, &["No entries match", "Show all"]).lacks("recorded only");
+}
+
+async fn a_job_counts_overdue_leases_that_have_unfinished_work_too<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a", "b"]).await;
+    for lease in ["a", "b"] {
+        db.sql(rows::schedule(lease, "next_due_at=1, due_after=0")).await;
+    }
+    add_unfinished(&db, "a", 1, "failed: 503").await;
+    for page in ["/", "/?job=bill"] {
+        get(&app, page).await.shows(200, &["1 unfinished, 1 overdue", "2 overdue in all"]);
+    }
+}
+
+async fn a_lease_shows_that_its_failed_work_was_dismissed<D: TestDb>(db: D) {
+    let fence = db.fence().await;
+    let failing = job("a", |_| Box::pin(async { Err::<(), _>("503") }));
+    let work = Work::once("payout:7").required(true).max_attempts(1);
+    fence.run(failing.work(work)).await.unwrap_err();
+    fence.released().await;
+    let lease = Selector::all().lease(&"a".parse().unwrap());
+    assert_eq!(fence.admin().dismiss_selected(&lease, "paid by hand", |_| ()).await.unwrap(), 1);
+    let app = Dashboard::new(fence.admin()).router();
+    for page in ["/?search=", "/?lease=a"] {
+        get(&app, page).await.shows(200, &["payout:7 was dismissed", "failed: 503"]);
+    }
 }
 
 #[cfg(unix)]

@@ -69,7 +69,7 @@ async fn time_out_after<D: TestDb>(app: &App<D>, meanwhile: impl Future<Output =
     gate.reached().await;
     meanwhile.await;
     gate.open();
-    eventually("the run is judged", async || !app.logged("the job has failed").is_empty()).await;
+    eventually("the run is judged", async || !app.logged("the job has ").is_empty()).await;
     let lines = log::about(&app.lease);
     let logged_losses = lines.iter().filter(|line| line.message == "lease lost").count();
     drop(freeze);

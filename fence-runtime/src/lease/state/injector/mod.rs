@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering::SeqCst},
 };
 
 use futures_util::FutureExt;
@@ -35,6 +35,7 @@ pub(crate) struct Injectors(Mutex<HashMap<OwnerToken, Weak<Injector>>>);
 
 impl Injectors {
     pub(crate) fn attach(&self, run: &Arc<Run>, injector: &Arc<Injector>) {
+        run.is_under_test.store(true, SeqCst);
         injector.update(|state| state.run = Some(run.clone()));
         let mut runs = self.runs();
         runs.retain(|_, injector| injector.strong_count() > 0);

@@ -53,6 +53,7 @@ async fn a_busy_file_costs_the_lease_and_says_so<D: TestDb>(db: D) {
     let parked = Parked::start(&fence, &lease, TTL).await;
     let mut writer = db.connect("writer").await;
     D::run(&mut writer, "BEGIN IMMEDIATE").await.unwrap();
+    let locked = Instant::now();
     let error = parked.lost().await;
     assert!(
         error.contains("no renewal was confirmed in time") && error.contains("database is locked"),
@@ -65,7 +66,11 @@ async fn a_busy_file_costs_the_lease_and_says_so<D: TestDb>(db: D) {
     let tries = log::count_messages(&lease, Level::DEBUG, "renewal or release failed");
     assert!((1..=20).contains(&tries), "{tries} tries");
 
+    fence.released().await;
     D::run(&mut writer, "ROLLBACK").await.unwrap();
+    let outage = locked.elapsed();
+    // The keeper has nothing to try meanwhile, and must not report that time as an outage.
+    tokio::time::sleep(TTL).await;
     let again = Parked::for_good(&fence, &lease).await;
     assert_eq!(again.token(), 2);
     renewals(&fence, &lease, 1).await;
@@ -76,6 +81,10 @@ async fn a_busy_file_costs_the_lease_and_says_so<D: TestDb>(db: D) {
         ),
         (1, 1)
     );
+    let lines = log::of_keeper(&lease);
+    let failed_for = lines.iter().find_map(|line| line.field("failed_for")).unwrap();
+    let failed_for: jiff::SignedDuration = failed_for.parse().unwrap();
+    assert!(failed_for.unsigned_abs() <= outage, "{failed_for:?} of {outage:?}");
     again.end().await;
 }
 
