@@ -71,12 +71,15 @@ impl Dashboard {
         if let Some(lease) = link.lease.clone().map(LeaseName::new).transpose()? {
             facts.lease = Some(self.report(&lease).await?);
             if let (Action::Rerun, Some(key)) = (action, &link.key) {
-                facts.earlier_rerun = self.earlier_request(link, None).await?;
                 facts.occurrence =
                     match self.admin.occurrence(&lease, link.job.as_deref(), key).await {
                         Err(error) if error.kind() != ErrorKind::Config => return Err(error.into()),
                         found => Some(found),
                     };
+                if let Some(Ok(found)) = &facts.occurrence {
+                    facts.earlier_rerun =
+                        self.earlier_request(link, Some(found.period_end)).await?;
+                }
             }
         } else if let Some(job) = &link.job {
             let page = self.admin.job_counts(&Selector::all().job(job)).await?;

@@ -115,10 +115,9 @@ async fn cancel(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
         all => all?,
     };
     let completed = all.iter().filter(|it| it.outcome == CancelOutcome::Completed).count();
-    let earlier = all.iter().filter(|it| it.was_cancelled).count();
-    Ok(match (all.len() - completed - earlier) as u64 {
+    Ok(match all.iter().filter(|it| it.has_changed).count() as u64 {
         0 if completed > 0 => Unchanged("That work was completed first, and is done.".into()),
-        0 if earlier > 0 => Unchanged("That work was already cancelled.".into()),
+        0 if !all.is_empty() => Unchanged("That work was already cancelled, or has ended.".into()),
         0 => Unchanged("That work has ended, or has started or ended an attempt meanwhile.".into()),
         count if completed > 0 => Changed(Notice::CompletedFirst, Some(count)),
         count if count < *shown => Changed(Notice::PartlyCancelled, Some(count)),

@@ -155,7 +155,7 @@ pub(super) fn log_changes(
 ) {
     log_skips(lease, job, &changes.skips, is_paused, telemetry);
     let mut is_repeat = changes.follows_failure;
-    for Skip { key, why, .. } in changes.skips.iter().filter(|skip| skip.attempts > 0) {
+    for Skip { key, why, .. } in changes.skips.iter().filter(|skip| skip.is_given_up) {
         for (_, row) in changes.work.iter().filter(|it| it.1.work_key == *key) {
             let event = given_up_event(lease, row, why);
             event.log(&event.error, is_repeat, telemetry);
@@ -192,7 +192,9 @@ pub(super) fn log_changes(
         changes.work.iter().filter(|it| matches!(it.0, Transition::Add | Transition::PassOver));
     let listed =
         Vec::from_iter(written.map(|it| &it.1).filter(|it| it.state == WorkState::Unfinished));
-    let missed = listed.iter().filter(|row| row.attempts == 0).map(|row| row.units.unsigned_abs());
+    let is_given_up = |key: &str| changes.skips.iter().any(|it| it.is_given_up && it.key == key);
+    let missed = listed.iter().filter(|row| row.attempts == 0 && !is_given_up(&row.work_key));
+    let missed = missed.map(|row| row.units.unsigned_abs());
     let conflicts = changes.schedule.iter().flat_map(|it| &it.conflicts);
     let is_taken = |row: &&WorkRow| {
         changes
@@ -217,7 +219,7 @@ pub(crate) fn given_up_event(lease: &LeaseName, row: &WorkRow, reason: &str) -> 
         job: row.job.clone(),
         lease: lease.clone(),
         work_key: row.public_key().map(str::to_owned),
-        attempt: row.attempts.try_into().unwrap_or(u32::MAX),
+        attempt: row.attempts.max(1).try_into().unwrap_or(u32::MAX),
         error: row.outcome.clone().unwrap_or_default(),
         reason: reason.to_owned(),
         is_required: row.required,
@@ -232,7 +234,7 @@ fn log_skips(
     is_paused: bool,
     telemetry: &Telemetry,
 ) {
-    let mut skips = Vec::from_iter(skips.iter().filter(|skip| skip.attempts == 0));
+    let mut skips = Vec::from_iter(skips.iter().filter(|skip| !skip.is_given_up));
     skips.order_by_key(|skip| skip.times.map(|times| times.at));
     skips.iter().for_each(|_| telemetry.skipped(job));
     let job = &**job;

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Work, admin::Verdict};
+use fence_runtime::{
+    Work,
+    admin::{Selector, Verdict},
+};
 use fence_tests::{
     conformance,
     jobs::{job, token_of},
@@ -22,6 +25,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_repeated_cancellation_reports_the_run_that_it_revokes,
     a_repeated_command_changes_and_records_nothing,
     closed_work_shows_its_end_and_leaves_its_jobs_count,
+    work_that_has_vanished_is_not_counted_as_cancelled,
 }
 
 async fn an_empty_database_fails_the_check<D: TestDb>(db: D) {
@@ -49,7 +53,7 @@ async fn a_rejected_schedule_fails_the_check_at_once<D: TestDb>(db: D) {
 
 async fn add_payouts<D: TestDb>(db: &D) {
     db.fence().await.run(token_of("a")).await.unwrap();
-    for key in ["payout:1", "payout:12", "payout:2", "payout:23"] {
+    for key in ["payout:1", "payout:12", "payout:2", "payout:23", "1001-1", "1001-12"] {
         let once = format!("{}, {}, has_scheduler=1", rows::ONCE, rows::UNFINISHED);
         db.sql(rows::work("a", &format!("{once}, attempts=1, work_key='{key}'"))).await;
     }
@@ -60,6 +64,7 @@ async fn a_whole_key_selects_only_its_own_work<D: TestDb>(db: D) {
     fence(db.url(), "retry a --key payout:1 -m why -y", 0).has(&["a retry of 1 unit of"]);
     fence(db.url(), "dismiss a --key payout:2 -m why -y", 0).has(&["Dismissed 1 unit "]);
     fence(db.url(), "dismiss a --key payout:2 -m why -y", 0).has(&["Nothing changed"]);
+    fence(db.url(), "dismiss a --key 1001-1 -m why -y", 0).has(&["Dismissed 1 unit "]);
     fence(db.url(), "dismiss a --key payout: -m why -y", 0).has(&["Dismissed 3 units"]);
 }
 
@@ -92,6 +97,10 @@ async fn a_repeated_command_changes_and_records_nothing<D: TestDb>(db: D) {
     db.sql(schedule("b", now() + support::HOUR)).await;
     let failing = "job='other', attempts=1, owner_token='o', outcome='failed: 503', retry_at=4e15";
     db.sql(rows::work("b", &format!("{}, required=0, {failing}", rows::ONCE))).await;
+    // A report lists only some of these.
+    for day in 10..=31 {
+        db.sql(rows::work("b", &format!("{}, work_key='2026-12-{day}'", rows::UNFINISHED))).await;
+    }
     let entries = || db.int("SELECT count(*) FROM fenced_job_history");
     for command in [
         "retry a --key payout:1 -y",
@@ -108,7 +117,8 @@ async fn a_repeated_command_changes_and_records_nothing<D: TestDb>(db: D) {
         fence(db.url(), &command, 0);
         let before = entries().await;
         fence(db.url(), &command, 0).has(&["Nothing changed"]);
-        assert_eq!(entries().await, before, "{command}");
+        let result = &fence(db.url(), &format!("{command} --json"), 0).json()["result"];
+        assert_eq!((entries().await, result), (before, &"unchanged".into()), "{command}");
     }
 }
 
@@ -128,9 +138,20 @@ async fn closed_work_shows_its_end_and_leaves_its_jobs_count<D: TestDb>(db: D) {
     assert_eq!(fence(db.url(), "jobs --job pay --json", 0).each("jobs", "leases"), [1]);
     assert_eq!(fence(db.url(), "status --job pay --json", 0).each("leases", "name"), ["c"]);
 
-    // The end of a later run has nothing to do with that work.
-    let postpones = job("a", |ctx| Box::pin(async { Err::<(), _>(ctx.postpone(HOUR)) }));
+    // The end of a later run has nothing to do with such work.
+    let postpones = job("c", |ctx| Box::pin(async { Err::<(), _>(ctx.postpone(HOUR)) }));
     service.run(postpones).await.unwrap_err();
     service.released().await;
-    fence(db.url(), "status a", 0).lacks("was dismissed");
+    fence(db.url(), "dismiss c -m why -y", 0);
+    fence(db.url(), "status c", 0).lacks("was dismissed");
+}
+
+async fn work_that_has_vanished_is_not_counted_as_cancelled<D: TestDb>(db: D) {
+    let admin = db.fence().await.admin();
+    db.sql(schedule("a", now() + support::HOUR)).await;
+    db.sql(rows::work("a", "")).await;
+    let shown = admin.open_work(&Selector::all()).await.unwrap();
+    db.sql("DELETE FROM fenced_job_work").await;
+    let cancelled = admin.cancel_work(&shown, HOUR, "why").await.unwrap();
+    assert_eq!(Vec::from_iter(cancelled.iter().map(|it| it.has_changed)), [false]);
 }

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use fence_runtime::{Work, admin::Selector, testing};
+use fence_runtime::{
+    Work,
+    admin::{HistoryOutcome, HistoryQuery, Selector},
+    testing,
+};
 use fence_tests::{conformance, jobs::job, log, parked::HOUR};
 use tokio::sync::oneshot;
 use tracing::Level;
@@ -87,7 +91,7 @@ async fn a_run_that_a_shutdown_drops_was_interrupted<D: Settable>(db: D) {
 
 async fn a_period_that_has_run_is_not_reported_as_missed<D: Settable>(db: D) {
     log::capture();
-    let (mut service, lease) = (Service::new(db).await, log::lease("interrupted"));
+    let (service, lease) = (Service::new(db).await, log::lease("interrupted"));
     let work = Work::every(DAY, Duration::ZERO).required(true).name("bill");
     let endless = job(lease.clone(), |_| Box::pin(std::future::pending::<anyhow::Result<()>>()));
     service.scheduler().job(|| service.job(&lease, work.clone())).run_due().await.unwrap();
@@ -95,13 +99,18 @@ async fn a_period_that_has_run_is_not_reported_as_missed<D: Settable>(db: D) {
     let run = service.fence.start(endless.work(work.clone())).await.unwrap();
     _ = service.fence.shutdown(Duration::ZERO).await;
     run.await.unwrap_err();
-    service.wait(DAY).await;
-    next_day(&mut service, &lease, &work).await;
+    service.wait(DAY * 2).await;
+    let fence = service.db.builder(service.pool.clone()).history(DAY).build().await.unwrap();
+    fence.scheduler().job(|| service.job(&lease, work.clone())).run_due().await.unwrap();
 
     let listed = service.fence.admin().unfinished(&Default::default()).await.unwrap().work;
     assert_eq!(Vec::from_iter(listed.iter().map(|it| it.cause.as_str())), ["given_up", "missed"]);
     let lines = logged(&lease, &[Level::WARN]);
-    assert_eq!(lines.iter().filter(|line| line.contains("not started")).count(), 1, "{lines:?}");
+    assert_eq!(lines.iter().filter(|line| line.contains("skipped")).count(), 1, "{lines:?}");
+    let errors = logged(&lease, &[Level::ERROR]);
+    assert_eq!(errors, ["work given up: it had not succeeded when a later one was due"]);
+    let query = HistoryQuery::new().outcomes(&[HistoryOutcome::GivenUp]);
+    assert_eq!(service.admin.history(&query).await.unwrap().entries.len(), 1);
 }
 
 async fn not_due_advises_only_what_helps<D: Settable>(db: D) {

@@ -6,12 +6,13 @@ pub(crate) struct ClosedWork {
     pub(crate) lease: String,
     pub(crate) work_key: String,
     pub(crate) is_cancelled: bool,
-    pub(crate) closed_at: i64,
+    pub(crate) owner: Option<String>,
+    pub(crate) started_at: i64,
 }
 
 /// For each lease, the closed unit whose attempt has started last.
 pub(crate) fn latest(tables: &Tables, leases: &[String]) -> Select<ClosedWork> {
-    let stored = "lease_name work_key cause updated_at";
+    let stored = "lease_name work_key cause owner_token started_at";
     let sql = format!(
         "SELECT {} FROM (SELECT {}, \
             ROW_NUMBER() OVER (PARTITION BY lease_name ORDER BY started_at DESC) AS place \
@@ -29,7 +30,8 @@ pub(crate) fn latest(tables: &Tables, leases: &[String]) -> Select<ClosedWork> {
                 lease: row.text("lease_name")?,
                 work_key: row.text("work_key")?,
                 is_cancelled: row.opt_text("cause")?.as_deref() == Some("cancelled"),
-                closed_at: row.int("updated_at")?,
+                owner: row.opt_text("owner_token")?,
+                started_at: row.int("started_at")?,
             })
         },
     }

@@ -9,6 +9,7 @@ use super::{
     unfinished::Filter,
 };
 use crate::{
+    base::model::lease::LeaseName,
     db::List,
     work::{
         plan::rows::{ScheduleRow, new_version},
@@ -173,4 +174,21 @@ impl Retirement<'_> {
             ))
         }))
     }
+}
+
+/// A row if the lease has work without a schedule that a retirement could close.
+pub(crate) fn find_unscheduled(
+    tables: &Tables,
+    lease: &LeaseName,
+    job: Option<&str>,
+) -> Select<()> {
+    let dialect = tables.dialect;
+    let sql = format!(
+        "SELECT 1 FROM {} WHERE lease_name = {} AND schedule_id IS NULL AND has_steps = 0 \
+            AND state <> 'dismissed'{} LIMIT 1",
+        tables.work(),
+        dialect.key(lease.as_str()),
+        job.map(|job| format!(" AND job = {}", dialect.key(job))).unwrap_or_default()
+    );
+    Select { sql, decode: |_| Ok(()) }
 }

@@ -98,7 +98,8 @@ pub(crate) async fn dismiss(
         progress.log("warning: some work is running or has changed: see `fence unfinished`");
     }
     let of = lease.as_ref().or(job.as_ref()).map(|name| format!(" of {name}")).unwrap_or_default();
-    let json = json!({ "lease": lease, "job": job, "result": "dismissed", "count": count });
+    let result = if count > 0 || conflicts > 0 { "dismissed" } else { "unchanged" };
+    let json = json!({ "lease": lease, "job": job, "result": result, "count": count });
     let what = if conflicts > 0 { output::count(conflicts, "conflict") } else { units(count) };
     let line = match (count, conflicts, total) {
         (0, 0, 0) => format!("Nothing changed: no selected work{of} is unfinished."),

@@ -118,11 +118,10 @@ fn report(result: std::result::Result<Vec<Cancellation>, fence_runtime::Error>) 
     let with = |outcome| all.iter().filter(move |it| it.outcome == outcome);
     let [revoked, completed] =
         [CancelOutcome::Revoked, CancelOutcome::Completed].map(|it| with(it).count());
-    let earlier = all.iter().filter(|it| it.was_cancelled).count();
-    let count = all.len() - completed - earlier;
+    let count = all.iter().filter(|it| it.has_changed).count();
     let mut lines = vec![match revoked {
-        0 if count == 0 && earlier > 0 => {
-            "Nothing changed: that work was already cancelled.".into()
+        0 if count == 0 && all.len() > completed => {
+            "Nothing changed: that work was already cancelled, or has ended meanwhile.".into()
         }
         0 if count == 0 => "Nothing changed: no selected work is waiting or running.".into(),
         0 => format!("Cancelled {}; none was running.", units(count as u64)),
@@ -130,6 +129,7 @@ fn report(result: std::result::Result<Vec<Cancellation>, fence_runtime::Error>) 
     }];
     let late = with(CancelOutcome::Completed);
     lines.extend(late.map(|it| format!("Too late: {} on {} is done.", it.work_key, it.lease)));
-    let json = json!({ "result": "cancelled", "count": count, "work": all });
+    let result = if count > 0 { "cancelled" } else { "unchanged" };
+    let json = json!({ "result": result, "count": count, "work": all });
     Ok(Report::new(lines, json).exit_if(completed > 0, Exit::CheckFailed))
 }

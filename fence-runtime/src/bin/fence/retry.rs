@@ -71,7 +71,8 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> 
         }
     }
     let mut json = json!(retried);
-    json["result"] = json!("requested");
+    let has_changed = retried.requested + retried.allowed > 0;
+    json["result"] = json!(if has_changed { "requested" } else { "unchanged" });
     Ok(Report::new(lines, json))
 }
 

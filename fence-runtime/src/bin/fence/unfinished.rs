@@ -55,7 +55,7 @@ pub(crate) async fn narrow(
     }
     let selector = match key {
         // `payout:1` does not mean `payout:12` too.
-        Some(key) if may_be_whole(key) && admin.knows_work(&selector.clone().key(key)).await? => {
+        Some(key) if !is_date(key) && admin.knows_work(&selector.clone().key(key)).await? => {
             selector.key(key)
         }
         Some(prefix) => selector.key_prefix(prefix),
@@ -66,11 +66,11 @@ pub(crate) async fn narrow(
     Ok(selector.at(Clock { now, zone }.parse_time(time)?))
 }
 
-/// False for a text such as `payout:`, and for a date. That selects periods, even if other work has
+/// From a month up to a minute, such as `2026-12-01`. That selects periods, even if other work has
 /// exactly that key.
-fn may_be_whole(key: &str) -> bool {
-    let is_year = |text: &str| text.len() == 4 && text.bytes().all(|byte| byte.is_ascii_digit());
-    key.ends_with(char::is_alphanumeric) && !key.split_once('-').is_some_and(|it| is_year(it.0))
+fn is_date(key: &str) -> bool {
+    let shape = key.replace(|c: char| c.is_ascii_digit(), "0");
+    shape.starts_with("0000-00") && "0000-00-00T00:00".starts_with(&shape)
 }
 
 /// The first rows, and then the errors of all.

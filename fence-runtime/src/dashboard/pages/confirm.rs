@@ -79,8 +79,8 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
             }
             @if let Some(entry) = &facts.earlier_rerun {
                 p.callout.bad {
-                    b { "It was already rerun" } " by " (entry.holder) " at "
-                    (utc(entry.started_at, "%F %T UTC")) "."
+                    b { "A rerun was already requested" } " by " (entry.holder) " at "
+                    (utc(entry.started_at, "%F %T UTC")) ". The history shows what became of it."
                 }
             }
             @if let Some(report) = report.filter(|_| is_request) {

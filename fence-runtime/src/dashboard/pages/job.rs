@@ -39,8 +39,12 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
     let button = |action: Action| view.action(action, Link::job(job), action_label(action));
     let failure = summary.and_then(|it| it.latest_failure.as_ref());
     // The button retires the job on all its leases. A replica that still has it would revive it.
+    // An invalid entry shows that a replica has the job, so a paused lease may well have it too.
+    let is_rejected =
+        |it: &JobStatus| it.cause.as_ref().is_some_and(|it| it.starts_with("rejected"));
+    let paused = |it: &JobSummary| if late.iter().any(is_rejected) { 0 } else { it.with_pause };
     let is_late_everywhere =
-        summary.is_some_and(|it| it.late + it.with_pause + it.retired >= it.leases);
+        summary.is_some_and(|it| it.late + paused(it) + it.retired >= it.leases);
     let can_retire = |it: &JobStatus| it.actions.contains(&WorkAction::Retire);
     let seems_removed = is_late_everywhere && late.iter().any(can_retire);
     // A continuous job has this button beside its failure.

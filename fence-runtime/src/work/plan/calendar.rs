@@ -242,7 +242,7 @@ impl<'a> Calendar<'a> {
         last: &Occurrence,
     ) -> WorkRow {
         let why = format!("{MISSED}, nor was any up to {}", last.key);
-        self.skip(Skip { key: first.key.clone(), times: None, attempts: 0, why });
+        self.skip(Skip { key: first.key.clone(), times: None, is_given_up: false, why });
         let row = self.extend(schedule, self.row.next_period(schedule, first.at), first);
         self.claim(&row);
         (self.row.assigned_until, self.row.last_key) = (Some(last.at), Some(last.key.clone()));
@@ -314,7 +314,7 @@ impl<'a> Calendar<'a> {
     }
 
     pub(super) fn skip(&mut self, skip: Skip) {
-        if skip.attempts == 0 && !self.precedes_latest_skip(&skip) {
+        if !skip.is_given_up && !self.precedes_latest_skip(&skip) {
             self.row.skipped_key = Some(skip.key.clone());
         }
         self.skips.push(skip);

@@ -73,15 +73,15 @@ pub(crate) enum Transition {
 pub(crate) struct Skip {
     pub(crate) key: String,
     pub(crate) times: Option<Times>,
-    /// Above zero, the work is given up.
-    pub(crate) attempts: i64,
+    /// It has run, so it is not merely skipped.
+    pub(crate) is_given_up: bool,
     pub(crate) why: String,
 }
 
 impl Skip {
     pub(crate) fn of(row: &WorkRow, why: &str) -> Self {
         let (key, why) = (row.work_key.clone(), why.to_owned());
-        Self { key, times: row.times(), attempts: row.attempts, why }
+        Self { key, times: row.times(), is_given_up: row.attempts > 0, why }
     }
 }
 
@@ -156,7 +156,7 @@ impl Changes {
 
     /// Whether they end the attempts at some work.
     pub(crate) fn gives_up(&self) -> bool {
-        self.skips.iter().any(|skip| skip.attempts > 0)
+        self.skips.iter().any(|skip| skip.is_given_up)
     }
 
     /// Stops trying an open row that is not running. A pending request goes on, unless it has used

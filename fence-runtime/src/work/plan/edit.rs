@@ -95,7 +95,7 @@ impl Calendar<'_> {
                  with {}",
                 next.key
             );
-            self.skip(Skip { key: first.key, times: None, attempts: 0, why });
+            self.skip(Skip { key: first.key, times: None, is_given_up: false, why });
         }
         let Some((covered, by)) = self.row.covered(schedule, &self.spans) else { return };
         // An older occurrence would not have become due anyway.
@@ -107,7 +107,7 @@ impl Calendar<'_> {
                  `name` or lease"
             );
             let times = Some(Times { previous: covered.at, ..schedule.times(covered.at) });
-            self.skip(Skip { key: covered.key, times, attempts: 0, why });
+            self.skip(Skip { key: covered.key, times, is_given_up: false, why });
         }
     }
 }

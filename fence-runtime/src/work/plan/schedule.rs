@@ -212,7 +212,7 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
             let own =
                 times.filter(|_| calendar.is_required()).map(|it| row.occurrence(key, it, now));
             calendar.conflicts.extend(own.map(WorkRow::into_conflict));
-            calendar.skip(Skip { attempts: 0, ..Skip::of(other, SHARED_KEY) });
+            calendar.skip(Skip { is_given_up: false, ..Skip::of(other, SHARED_KEY) });
         }
         // Deleting the completion record of an `every` job's current period repeats that period.
         Some((key, None)) if current.is_some_and(|it| it.key == *key) => {
@@ -288,7 +288,10 @@ fn review(
             row.required = rules.is_required(&row);
             match objection.filter(|_| !rules.is_exhausted(&row)) {
                 Some((cause, why)) => {
-                    calendar.skip(Skip::of(&row, &why));
+                    // Only required work keeps its row after a run that has cost no attempt.
+                    let has_run = row.required && row.outcome.is_some() && cause != Retired;
+                    let skip = Skip::of(&row, &why);
+                    calendar.skip(Skip { is_given_up: skip.is_given_up || has_run, ..skip });
                     changes.pass_over(snapshot, row.clone(), cause);
                 }
                 None => changes.give_up(snapshot, row.clone()),

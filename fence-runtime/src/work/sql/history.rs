@@ -91,8 +91,9 @@ statements! {
 }
 
 /// `base` has the lease, the holder, the retention `history`, and the `version` of the change.
-pub(super) fn skip(base: &Values, version: i64, Skip { key, times, attempts, why }: &Skip) -> List {
-    if *attempts > 0 {
+pub(super) fn skip(base: &Values, version: i64, skip: &Skip) -> List {
+    let Skip { key, times, why, .. } = skip;
+    if skip.is_given_up {
         return given_up(base, version, key, why);
     }
     let values = values!(

@@ -128,14 +128,14 @@ async fn a_form_requests_one_run<D: TestDb>(db: D) {
     let page = get(&app, "/?lease=a").await;
     for url in [&page.links("Rerun")[0], &page.links("Run now")[0]] {
         let form = get(&app, url).await;
-        let time = form.lacks("already rerun").html.split_once("as_of\" value=\"").unwrap().1;
+        let time = form.lacks("already requested").html.split_once("as_of\" value=\"").unwrap().1;
         let fields = format!("as_of={}", time.split('"').next().unwrap());
         post(&app, url, &fields).await.shows(200, &["was requested"]);
         assert_eq!(run_due().await, 1);
         post(&app, url, &fields).await.shows(409, &["since the form was opened"]);
         assert_eq!(run_due().await, 0);
     }
-    get(&app, &page.links("Rerun")[0]).await.shows(200, &["It was already rerun"]);
+    get(&app, &page.links("Rerun")[0]).await.shows(200, &["A rerun was already requested"]);
 }
 
 async fn a_second_pause_keeps_the_first_reason<D: TestDb>(db: D) {
@@ -155,6 +155,8 @@ async fn one_invalid_tenant_does_not_retire_the_others<D: TestDb>(db: D) {
     db.sql(rows::schedule("a", later)).await;
     let rejected = "state='rejected', error='no such zone', overdue_at=1";
     db.sql(rows::schedule("b", &format!("{later}, {rejected}"))).await;
+    get(&app, "/?job=bill").await.shows(200, &["Rejected: no such zone"]).lacks("action=retire");
+    post(&app, "/?lease=a&action=pause", "").await;
     get(&app, "/?job=bill").await.shows(200, &["Rejected: no such zone"]).lacks("action=retire");
 }
 

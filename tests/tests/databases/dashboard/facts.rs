@@ -45,8 +45,9 @@ async fn attempts_keep_counting_after_a_retry<D: TestDb>(db: D) {
         fence.scheduler().job(failing).run_due().await.unwrap();
         fence.released().await;
     }
-    let app = Dashboard::new(fence.admin()).router();
+    let app = Dashboard::new(fence.admin()).actions(true).router();
     get(&app, "/?job=bill").await.shows(200, &["Attempt 2 of 2 failed: Some(2)"]);
+    assert_eq!(get(&app, "/?search=").await.links(">Retry").len(), 1, "in the lease's row");
     let entries = fence.admin().history(&HistoryQuery::new()).await.unwrap().entries;
     let runs = entries.iter().filter(|it| it.fence_token.is_some());
     assert_eq!(Vec::from_iter(runs.map(|it| it.attempt)), [Some(2), Some(1)]);

@@ -90,7 +90,7 @@ impl Stored {
             }
         }
         for skip in changes.skips {
-            let verb = if skip.attempts == 0 { "skips" } else { "gives up" };
+            let verb = if skip.is_given_up { "gives up" } else { "skips" };
             events.push(format!("{verb} {}", skip.times.map_or(skip.key, period)));
         }
         events
