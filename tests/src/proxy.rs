@@ -199,6 +199,13 @@ impl Proxy {
         requests.into_values().collect()
     }
 
+    /// How often this text is in the requests that are recorded so far.
+    pub fn count_recorded(&self, text: &str) -> usize {
+        let recorded = self.shared.recorded.lock().unwrap();
+        let pieces = recorded.as_ref().expect("a recording").iter();
+        pieces.map(|(_, bytes)| String::from_utf8_lossy(bytes).matches(text).count()).sum()
+    }
+
     /// Removes and returns the requests that are recorded so far. The recording continues.
     pub fn take_recorded(&self) -> Vec<Piece> {
         std::mem::take(self.shared.recorded.lock().unwrap().as_mut().expect("a recording"))

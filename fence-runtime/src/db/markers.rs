@@ -101,6 +101,17 @@ pub(crate) async fn has_marker(
     Ok(sessions.split(',').any(|session| Some(session) == own_id))
 }
 
+/// For each lease, whether a session holds one of its markers.
+pub(crate) async fn are_held(link: &mut Link<'_>, leases: &[LeaseName]) -> sqlx::Result<Vec<bool>> {
+    let dialect = link.dialect();
+    let Some(sql) = dialect.marker_sql() else { return Ok(vec![false; leases.len()]) };
+    let find = |lease| List::of(&[sql.find], &dialect.marker_values(link.tables, lease));
+    let list = List::from_iter(leases.iter().map(find));
+    let response = link.read_primary(list).await?;
+    let found = response.rows_with("sessions").map(|row| session_ids(row.opt_text("sessions")?));
+    found.map(|sessions| Ok(!sessions?.is_empty())).collect()
+}
+
 /// One round of a drain.
 #[derive(Clone)]
 pub(crate) struct Round {

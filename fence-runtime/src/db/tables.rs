@@ -3,7 +3,10 @@
 use std::sync::{Arc, atomic::AtomicBool};
 
 use super::{Dialect, Purpose, Row, SessionState};
-use crate::base::error::{Error, ErrorKind};
+use crate::base::{
+    error::{Error, ErrorKind},
+    text::quoted,
+};
 
 /// Where the tables are.
 #[derive(Clone, Debug)]
@@ -39,8 +42,9 @@ impl Tables {
         };
         if !plain(table_prefix) {
             let message = format!(
-                "table prefix {table_prefix:?} is invalid: use at most 32 characters from a–z, 0–9 \
-                 and _, and do not begin with a digit"
+                "table prefix {} is invalid: use at most 32 characters from a–z, 0–9 and _, and do \
+                 not begin with a digit",
+                quoted(table_prefix, 100)
             );
             return Err(Error::new(ErrorKind::Config, message));
         }
@@ -52,8 +56,8 @@ impl Tables {
         };
         if let Some(schema) = schema.filter(|schema| !quotable(schema)) {
             let message = format!(
-                "schema {schema:?} is invalid: use 1 to 63 bytes of letters, digits, `_`, `-` and \
-                 spaces"
+                "schema {} is invalid: use 1 to 63 bytes of letters, digits, `_`, `-` and spaces",
+                quoted(schema, 100)
             );
             return Err(Error::new(ErrorKind::Config, message));
         }

@@ -12,7 +12,7 @@ use super::{
     TARGET,
     core::JobId,
     finished::{Ending, FinishedItems, Listing},
-    source::{Factory, Invalid, List, Listed, NAMELESS},
+    source::{Factory, Invalid, List, Listed, NAMELESS, Timing},
 };
 use crate::{
     base::{
@@ -20,7 +20,7 @@ use crate::{
         model::lease::LeaseName,
     },
     lease::state::{lease_registry::SeenLeases, name_cache::Pinned},
-    work::plan::{amend::Amendment, on_track::OnTrack, request::RunRequest, rows::WorkKind},
+    work::plan::{amend::Amendment, memory::Memory, request::RunRequest, rows::WorkKind},
 };
 
 /// How many invalid jobs one reload logs.
@@ -42,8 +42,7 @@ pub(super) struct Catalog<'a> {
 pub(super) struct Item<'a> {
     pub(super) factory: Factory<'a>,
     list: usize,
-    /// A hash of the settings that decide when the job is due.
-    settings: u64,
+    timing: Timing,
     /// When it was first planned with these settings.
     pub(super) listed_at: Option<NonZeroI64>,
     /// Set only during a reload, once the new list is known to have the job.
@@ -51,7 +50,7 @@ pub(super) struct Item<'a> {
     /// Its status says that it waits for a slot.
     pub(super) is_delayed: bool,
     /// Lets the next plan do without a read.
-    pub(super) on_track: Option<OnTrack>,
+    pub(super) memory: Option<Memory>,
     _pinned: Pinned,
 }
 
@@ -133,18 +132,18 @@ impl<'a> Catalog<'a> {
     fn add(
         &mut self,
         list: usize,
-        Listed { id, settings, factory }: Listed<'a>,
+        Listed { id, timing, factory }: Listed<'a>,
         seen: &SeenLeases,
     ) -> Result<Option<JobId>, Invalid> {
         let Some(item) = self.items.get_mut(&id) else {
             let item = Item {
                 factory,
                 list,
-                settings,
+                timing,
                 listed_at: None,
                 is_reloaded: true,
                 is_delayed: false,
-                on_track: None,
+                memory: None,
                 _pinned: seen.pin(&id.lease),
             };
             if id.has_schedule_row() {
@@ -161,10 +160,9 @@ impl<'a> Catalog<'a> {
         }
         item.factory = factory;
         item.is_reloaded = true;
-        if item.settings == settings {
+        if std::mem::replace(&mut item.timing, timing).hash == item.timing.hash {
             return Ok(None);
         }
-        item.settings = settings;
         item.listed_at = None;
         Ok(Some(id))
     }
@@ -218,7 +216,7 @@ impl<'a> Catalog<'a> {
         let Some(item) = self.items.get_mut(&id) else { return };
         item.is_delayed = true;
         // Storing the reason changes the version of the job's row.
-        item.on_track = None;
+        item.memory = None;
         if id.has_schedule_row() {
             self.amendments.entry(id).or_insert_with(|| Amendment::Delay(why.to_owned()));
         }

@@ -159,7 +159,7 @@ impl<'a> EventLoop<'a> {
         let now = Instant::now();
         for command in self.core.tick(self.clock.now()) {
             match command {
-                Command::Poll(cursor) => self.start_poll(cursor),
+                Command::Poll(query) => self.start_poll(query),
                 Command::Plan(batch) => self.plan(batch),
                 Command::Start { key, may_batch } => self.acquire(key, may_batch),
                 Command::Discard(key) => drop(self.planned.remove(&key)),

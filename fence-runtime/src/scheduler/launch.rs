@@ -22,7 +22,7 @@ use crate::{
     },
     work::{
         job_spec::JobSpec,
-        plan::on_track::OnTrack,
+        plan::memory::Memory,
         run_work::RunWork,
         start::{self, acquire_batch},
     },
@@ -46,7 +46,8 @@ pub(super) struct Ran {
     key: Key,
     run: Identity,
     outcome: Outcome,
-    on_track: Option<OnTrack>,
+    /// The job, if the run has completed its work.
+    completed: Option<Box<JobSpec>>,
 }
 
 impl<'a> EventLoop<'a> {
@@ -207,7 +208,7 @@ impl<'a> EventLoop<'a> {
         });
     }
 
-    pub(super) fn ran(&mut self, Ran { key, run, outcome, on_track }: Ran) {
+    pub(super) fn ran(&mut self, Ran { key, run, outcome, completed }: Ran) {
         if let Key::Job(id) = &key {
             self.catalog.clear_reports(id);
             let now = self.clock.now().database;
@@ -215,10 +216,13 @@ impl<'a> EventLoop<'a> {
                 let ending = Ending::of_success(id, &run, now);
                 self.catalog.note_ending(id, ending, Listing::NotReloaded);
             }
-            // A job that has gone on past its next occurrence has completed long before now.
-            let is_in_time = matches!(outcome, Outcome::Sleep(next_due) if next_due > now);
             if let Some(item) = self.catalog.items.get_mut(id) {
-                item.on_track = on_track.filter(|_| is_in_time).map(|it| it.done_at(now));
+                // Only the replica that has run the job remembers it. If all did, all but one would
+                // send an acquire that fails, which costs more than the read.
+                let completed = completed.zip(RunWork::of(&run).attempt.as_ref());
+                item.memory = completed.and_then(|(job, attempt)| {
+                    Memory::after(attempt, run.token.get(), job.rules(), now)
+                });
             }
         }
         self.notify(Event::Ended(key, outcome));
@@ -233,11 +237,11 @@ async fn run(candidate: Candidate<'_>, holding: Holding, is_spawned: bool) -> Ra
     let Candidate { key, job, body, .. } = candidate;
     let run = holding.run().clone();
     let has_succeeded = body(holding, is_spawned).await;
-    Ran::new(key, &job, &run, has_succeeded)
+    Ran::new(key, job, &run, has_succeeded)
 }
 
 impl Ran {
-    pub(super) fn new(key: Key, job: &JobSpec, run: &Run, has_succeeded: bool) -> Self {
+    pub(super) fn new(key: Key, job: JobSpec, run: &Run, has_succeeded: bool) -> Self {
         let attempt = RunWork::of(&run.id).attempt.as_ref();
         let is_single_unit = !matches!(&key, Key::Job(id) if id.has_schedule_row());
         // Otherwise `run_due` would never end for a job that takes longer than its period.
@@ -250,10 +254,7 @@ impl Ran {
         } else {
             next_due.map_or(Outcome::PlanNext, Outcome::Sleep)
         };
-        // Only the replica that has run the job remembers it. If all did, all but one would send an
-        // acquire that fails, which costs more than the read.
-        let completed = attempt.filter(|_| has_succeeded && run.lease.is_released());
-        let on_track = completed.and_then(|it| OnTrack::after(it, run.id.token.get(), job.rules()));
-        Self { key, run: run.id.clone(), outcome, on_track }
+        let completed = (has_succeeded && run.lease.is_released()).then(|| job.into());
+        Self { key, run: run.id.clone(), outcome, completed }
     }
 }

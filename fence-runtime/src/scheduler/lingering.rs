@@ -70,6 +70,6 @@ impl Watcher {
             Response::LingeringEnded
         };
         let has_succeeded = true;
-        Response::Lingering { ran: Ran::new(key, &job, &run, has_succeeded), rest: rest.boxed() }
+        Response::Lingering { ran: Ran::new(key, job, &run, has_succeeded), rest: rest.boxed() }
     }
 }

@@ -183,8 +183,8 @@ impl EventLoop<'_> {
 
     /// The first poll is not retried, so the call fails at once if the database is down.
     async fn begin_pass(&mut self) -> Result<(), Error> {
-        let cursor = self.core.begin_poll();
-        let polled = self.poll(cursor).await?;
+        let query = self.core.begin_poll();
+        let polled = self.poll(query).await?;
         self.pass = Some(Pass { start: polled.now, ..Pass::default() });
         self.polled(polled);
         Ok(())

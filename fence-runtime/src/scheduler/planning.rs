@@ -22,7 +22,7 @@ use crate::{
             Plan, Step,
             amend::Amendment,
             attempt::Attempt,
-            on_track::OnTrack,
+            memory::Memory,
             snapshot::{LeaseState, Snapshot},
         },
         start::can_batch,
@@ -39,7 +39,7 @@ pub(super) struct Candidate<'a> {
     pub(super) body: Body<'a>,
     is_new: bool,
     /// What its plan was made from, if nothing was read.
-    pub(super) on_track: Option<OnTrack>,
+    pub(super) memory: Option<Memory>,
 }
 
 /// A candidate that has work to start.
@@ -72,7 +72,7 @@ impl<'a> EventLoop<'a> {
         let remembered = Vec::from_iter(candidates.iter_mut().map(|it| self.plan_from_memory(it)));
         let shared = self.shared.clone();
         self.queries.push(Box::pin(async move {
-            let unread = candidates.iter().filter(|it| it.on_track.is_none());
+            let unread = candidates.iter().filter(|it| it.memory.is_none());
             let unread = Vec::from_iter(unread.map(|it| &it.job));
             let read = decide_apart(&shared, &unread).await;
             let decisions = read.map(|read| fill_gaps(remembered, read));
@@ -86,7 +86,7 @@ impl<'a> EventLoop<'a> {
         let awaits_lists = self.catalog.awaits_lists();
         let item = self.catalog.items.get_mut(&id)?;
         item.listed_at = item.listed_at.or(NonZeroI64::new(self.clock.now().database));
-        let on_track = item.on_track.take().filter(|_| !is_new && key.request().is_none());
+        let memory = item.memory.take().filter(|_| !is_new && key.request().is_none());
         match item.factory.make(&self.shared, &self.reporting) {
             Ok((mut job, body)) => {
                 job.scheduling = Scheduling {
@@ -97,7 +97,7 @@ impl<'a> EventLoop<'a> {
                     awaits_lists,
                     is_registered: !is_new,
                 };
-                Some(Candidate { key: key.clone(), job, body, is_new, on_track })
+                Some(Candidate { key: key.clone(), job, body, is_new, memory })
             }
             Err(error) => {
                 let is_required = matches!(item.factory.misconfigured(), Some((_, true)));
@@ -109,14 +109,15 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Plans a run on time without a read. Only a batch's acquire can confirm such a plan.
+    /// Plans a run without a read. Only a batch's acquire can confirm such a plan.
     pub(super) fn plan_from_memory(&self, candidate: &mut Candidate<'a>) -> Option<Decision> {
-        let memory = candidate.on_track.take()?;
-        let (snapshot, plan) = candidate.job.plan_from_memory(memory, self.clock.now().database)?;
+        let memory = candidate.memory.take()?;
+        let (snapshot, plan) =
+            candidate.job.plan_from_memory(&memory, self.clock.now().database)?;
         if !can_batch(&self.shared, &candidate.job, snapshot.lease.as_ref()?) {
             return None;
         }
-        candidate.on_track = Some(memory);
+        candidate.memory = Some(memory);
         Some((snapshot, plan))
     }
 

@@ -26,8 +26,8 @@ impl EventLoop<'_> {
         self.reload_due_lists();
         self.finish_queries().await;
 
-        let cursor = self.core.begin_poll();
-        let polled = self.poll(cursor).await;
+        let query = self.core.begin_poll();
+        let polled = self.poll(query).await;
         if let Ok(polled) = &polled {
             self.clock.fixed_local = Some(local + self.clock.change_until(polled.now).max(0));
         }

@@ -24,7 +24,7 @@ use crate::{
         attempt::{Attempt, RowState},
         changes::Changes,
         continuous::plan_continuous,
-        on_track::OnTrack,
+        memory::Memory,
         request::RunRequest,
         rows::{WorkKind, WorkRow},
         rules::{InPass, Rules},
@@ -180,8 +180,8 @@ impl JobSpec {
         }
     }
 
-    /// The plan for a run on time, if the job needs no other. `now` is an estimate.
-    pub(crate) fn plan_from_memory(&self, memory: OnTrack, now: i64) -> Option<(Snapshot, Plan)> {
+    /// The plan for the next period, if the job needs no other. `now` is an estimate.
+    pub(crate) fn plan_from_memory(&self, memory: &Memory, now: i64) -> Option<(Snapshot, Plan)> {
         let mut snapshot = memory.snapshot(self.name.as_str(), self.rules(), now)?;
         let plan = self.plan(&mut snapshot);
         plan.needs_no_read().then_some((snapshot, plan))

@@ -83,11 +83,20 @@ impl Start<'_> {
                     self.acquisition.after_error(error.of_lease(&self.job.name), floor)?
                 }
             };
-            if !delay.is_zero() {
-                let _ = timeout(delay, stopping.begun()).await;
-            }
+            self.wait(delay).await;
         }
         Err(self.acquisition.abandon().await)
+    }
+
+    /// Returns when the next try is due, or at a shutdown.
+    async fn wait(&mut self, delay: Duration) {
+        let mut next = Some(delay);
+        while let Some(delay) = next {
+            if !delay.is_zero() && timeout(delay, self.shared.stopping.begun()).await.is_ok() {
+                return;
+            }
+            next = self.acquisition.further_delay();
+        }
     }
 
     async fn try_once(&mut self, floor: i64) -> Result<Result<Holding, Refusal>, Error> {

@@ -10,6 +10,7 @@
 
 mod actions;
 mod ages;
+mod backlog;
 mod checker;
 mod clock;
 mod clock_ahead;

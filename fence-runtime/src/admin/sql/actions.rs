@@ -1,6 +1,6 @@
 //! Records operator actions in the history.
 
-use super::{Select, Tables, Write};
+use super::{Select, Tables, Write, by_key};
 use crate::{
     base::model::{lease::LeaseName, status_names::HistoryOutcome},
     db::{Dialect, List, Note, values},
@@ -30,6 +30,8 @@ impl Action {
 }
 
 /// Inserts the entries that meet a condition on their alias `v`. It is safe to repeat.
+///
+/// It avoids `NOT EXISTS`, which a server may turn into a join that reads the whole table.
 pub(super) fn insert(tables: &Tables, actions: &[Action], condition: &str) -> String {
     let columns = "lease_name id job work_key request_id due_at outcome holder detail retention";
     let rows = actions.iter().map(|it| {
@@ -45,9 +47,10 @@ pub(super) fn insert(tables: &Tables, actions: &[Action], condition: &str) -> St
             outcome, holder, detail, started_at, kept_until) \
          SELECT lease_name, 0, id, job, work_key, request_id, due_at, \
             outcome, holder, detail, {now}, {now} + retention \
-         FROM {} WHERE {condition} AND NOT EXISTS (SELECT 1 FROM {history} h \
-            WHERE h.lease_name = v.lease_name AND h.fence_token = 0 AND h.id = v.id)",
+         FROM {} WHERE {condition} AND (SELECT 1 FROM {} \
+            WHERE h.lease_name = v.lease_name AND h.fence_token = 0 AND h.id = v.id) IS NULL",
         constant_table(tables.dialect, &Vec::from_iter(columns.split(' ')), rows),
+        by_key(tables.dialect, tables.history(), "h"),
         history = tables.history(),
         now = tables.dialect.now()
     )

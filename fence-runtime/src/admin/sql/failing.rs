@@ -64,7 +64,7 @@ pub(crate) fn attempts(
             {} AS obstacle FROM {}{} ORDER BY w.lease_name, w.work_key LIMIT {limit}",
         health::work_obstacle(tables, clock),
         filter.rows_where(tables, clock, &is_selected),
-        following(tables.dialect, after)
+        following(tables.dialect, filter, after)
     );
     Select {
         sql,

@@ -12,6 +12,7 @@ pub(crate) mod failures;
 pub(crate) mod floors;
 pub(crate) mod health;
 pub(crate) mod history;
+pub(crate) mod idle;
 pub(crate) mod jobs;
 pub(crate) mod open;
 pub(crate) mod periods;

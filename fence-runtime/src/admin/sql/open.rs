@@ -39,7 +39,7 @@ pub(crate) fn page(
         filter.work(dialect),
         is_not_done(tables),
         filter.as_of.map(|time| format!(" AND w.updated_at <= {time}")).unwrap_or_default(),
-        following(dialect, after),
+        following(dialect, filter, after),
     );
     Select { sql, decode: |row| Ok((WorkRow::decode(row)?, row.int("is_running")? != 0)) }
 }

@@ -185,7 +185,8 @@ pub(crate) fn find_unscheduled(
     let dialect = tables.dialect;
     let sql = format!(
         "SELECT 1 FROM {} WHERE lease_name = {} AND schedule_id IS NULL AND has_steps = 0 \
-            AND state <> 'dismissed'{} LIMIT 1",
+            AND kind <> 'conflict' AND state <> 'dismissed' \
+            AND (state <> 'dropped' OR cause IS NOT NULL){} LIMIT 1",
         tables.work(),
         dialect.key(lease.as_str()),
         job.map(|job| format!(" AND job = {}", dialect.key(job))).unwrap_or_default()

@@ -1,7 +1,7 @@
 //! Pages and counts of unfinished work, and of its pending retries.
 
 use super::{
-    Select, Tables,
+    Select, Syntax, Tables,
     health::{self, Clock, Work, is_not_done, is_shown},
     starts_with,
     status::NameFilter,
@@ -208,12 +208,22 @@ pub(crate) fn ranges(
     Select { sql, decode: WorkRow::decode }
 }
 
-/// A further condition, that `w` comes after this position.
-pub(super) fn following(dialect: Dialect, position: Option<&Position>) -> String {
-    let Some([lease, key]) = position.map(|it| it.each_ref().map(|part| dialect.key(part))) else {
-        return String::new();
-    };
-    format!(" AND w.lease_name >= {lease} AND (w.lease_name > {lease} OR w.work_key > {key})")
+/// A further condition, that `w` comes after this position. An index seeks to a key within a lease
+/// only for one form of it, which depends on the database.
+pub(super) fn following(dialect: Dialect, filter: &Filter, position: Option<&Position>) -> String {
+    let Some(position) = position else { return String::new() };
+    let [lease, key] = position.each_ref().map(|part| dialect.key(part));
+    match dialect.syntax() {
+        _ if filter.names.lease.as_ref() == Some(&position[0]) => {
+            format!(" AND w.work_key > {key}")
+        }
+        Syntax::MySql => {
+            format!(
+                " AND (w.lease_name > {lease} OR w.lease_name = {lease} AND w.work_key > {key})"
+            )
+        }
+        _ => format!(" AND (w.lease_name, w.work_key) > ({lease}, {key})"),
+    }
 }
 
 pub(crate) fn page(
@@ -236,7 +246,7 @@ pub(crate) fn page(
         WorkRow::selected(),
         health::work_obstacle(tables, clock),
         filter.rows(tables, clock),
-        following(tables.dialect, after)
+        following(tables.dialect, filter, after)
     );
     Select {
         sql,

@@ -5,7 +5,7 @@
 use super::{
     Select, Tables, Write,
     actions::{self, Action},
-    any_of, join,
+    any_of, by_key, join,
 };
 use crate::{
     db::{Dialect, List},
@@ -34,9 +34,15 @@ fn update(tables: &Tables, rows: &[&WorkRow], columns: &[&str], set: &str) -> St
     let dialect = tables.dialect;
     let values = Vec::from_iter(rows.iter().map(|row| (is_row(dialect, row), row.values())));
     let by_row = join(columns.iter().map(|column| {
-        let cases = values
-            .iter()
-            .map(|(is_row, it)| format!(" WHEN {is_row} THEN {}", dialect.literal(&it[*column])));
+        let new = Vec::from_iter(values.iter().map(|(_, it)| dialect.literal(&it[*column])));
+        // The server tests the branches in turn, for each row. Most columns need none.
+        if let [first, rest @ ..] = &new[..]
+            && rest.iter().all(|value| value == first)
+        {
+            return format!("{column} = {first}");
+        }
+        let cases =
+            values.iter().zip(new).map(|((is_row, _), it)| format!(" WHEN {is_row} THEN {it}"));
         format!("{column} = CASE{} END", String::from_iter(cases))
     }));
     let is_read = any_of(
@@ -49,9 +55,9 @@ fn update(tables: &Tables, rows: &[&WorkRow], columns: &[&str], set: &str) -> St
 /// have it, now or in an earlier try whose response was lost.
 fn record(tables: &Tables, sql: List, actions: &[Action], version: i64) -> Write<String> {
     let is_stored = format!(
-        "EXISTS (SELECT 1 FROM {} w WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key \
-            AND w.version = {version})",
-        tables.work()
+        "(SELECT w.version FROM {} WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key) \
+         = {version}",
+        by_key(tables.dialect, tables.work(), "w")
     );
     let recorded = any_of(actions.iter().map(|it| it.is_entry(tables.dialect)));
     let sql = sql
@@ -261,10 +267,10 @@ pub(crate) fn split(tables: &Tables, ranges: &[Vec<WorkRow>]) -> Write {
     let is_split = format!(
         "EXISTS (SELECT 1 FROM {work} r WHERE r.lease_name = v.lease_name AND r.work_key IN ({}) \
             AND r.version = v.version) \
-         AND NOT EXISTS (SELECT 1 FROM {work} w \
-            WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key \
-            AND (v.units = 1 OR w.version = v.version))",
-        join(firsts.iter().map(|row| dialect.key(&row.work_key)))
+         AND (SELECT 1 FROM {} WHERE w.lease_name = v.lease_name AND w.work_key = v.work_key \
+            AND (v.units = 1 OR w.version = v.version)) IS NULL",
+        join(firsts.iter().map(|row| dialect.key(&row.work_key))),
+        by_key(dialect, tables.work(), "w")
     );
     let rest = ranges.iter().zip(versions).flat_map(|(parts, version)| {
         parts.iter().skip(1).map(move |part| WorkRow { version, ..part.clone() })

@@ -28,7 +28,7 @@ use crate::base::{
     },
 };
 
-/// The cache is emptied when it has this many schedules.
+/// The cache drops its unused schedules when it has grown by at least this many.
 const CACHED: usize = 4096;
 const SECOND_PASS: &str = "+2";
 /// The length of each month outside a leap year.
@@ -70,20 +70,34 @@ impl Stretch {
     }
 }
 
+/// Parsed schedules. One that is in use elsewhere, as by a scheduler's list, is never dropped.
+#[derive(Default)]
+struct Cache {
+    schedules: HashMap<Source, Arc<Cron>>,
+    /// How many were in use at the last eviction.
+    kept: usize,
+}
+
+impl Cache {
+    fn insert(&mut self, source: Source, cron: Arc<Cron>) {
+        if self.schedules.len() >= 2 * self.kept + CACHED {
+            self.schedules.retain(|_, cron| Arc::strong_count(cron) > 1);
+            self.kept = self.schedules.len();
+        }
+        self.schedules.insert(source, cron);
+    }
+}
+
 impl Cron {
     pub(super) fn cached(source: &Source) -> Result<Arc<Self>, Error> {
-        static CACHE: LazyLock<Mutex<HashMap<Source, Arc<Cron>>>> = LazyLock::new(Mutex::default);
+        static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
         let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(cron) = cache().get(source) {
+        if let Some(cron) = cache().schedules.get(source) {
             return Ok(cron.clone());
         }
         let cron = zones::zone(&source.1).and_then(|zone| Self::new(&source.0, zone));
         let cron = Arc::new(cron.map_err(|message| Error::new(ErrorKind::Config, message))?);
-        let mut cache = cache();
-        if cache.len() >= CACHED {
-            cache.clear();
-        }
-        cache.insert(source.clone(), cron.clone());
+        cache().insert(source.clone(), cron.clone());
         Ok(cron)
     }
 

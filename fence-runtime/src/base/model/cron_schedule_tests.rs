@@ -1,10 +1,12 @@
 //! The times and the description of a `CronSchedule`.
 
+use std::sync::Arc;
+
 use fastrand::Rng;
 use fence_syntax::cron::expression;
 use jiff::Timestamp;
 
-use super::cron_schedule::CronSchedule;
+use super::{cron::Cron, cron_schedule::CronSchedule};
 
 #[test]
 fn both_readings_of_a_day_with_a_weekday_mean_what_was_typed() {
@@ -91,4 +93,16 @@ fn the_description_has_no_warning_if_no_month_is_too_short() {
     ] {
         assert!(!description(text).contains("skip"), "{text}: {}", description(text));
     }
+}
+
+#[test]
+fn a_schedule_is_parsed_once_however_many_are_in_use() {
+    let parse = |n: u32| {
+        let text = format!("{} {} {} * * *", n % 60, n / 60 % 60, n / 3600);
+        Cron::cached(&(text, "UTC".into())).unwrap()
+    };
+    let unused = Arc::downgrade(&parse(0));
+    let in_use = Vec::from_iter((1..10_000).map(parse));
+    assert!((1..).zip(&in_use).all(|(n, first)| Arc::ptr_eq(first, &parse(n))));
+    assert_eq!(unused.strong_count(), 0);
 }

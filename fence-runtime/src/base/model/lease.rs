@@ -266,8 +266,10 @@ impl LeaseOptions {
     /// It polls about twice a second. There is no queue: the next holder is random, but a run that
     /// was often passed over polls more often. A loop that reacquires at once leaves the lease free
     /// for only milliseconds, so add a delay between runs. A free lease whose row is locked is
-    /// retried for at least a second, even without `wait`. All lease queries of a fence share four
-    /// connections, so thousands of waiting runs in one process can starve other queries.
+    /// retried for at least a second, even without `wait`. While another run with `wait` on
+    /// the same fence has the lease, the waiting runs of a job share their queries. All lease
+    /// queries of a fence share four connections, so thousands of runs that wait for another
+    /// process can starve other queries.
     ///
     /// `run` also retries while the database is unreachable or a SQLite file is locked. When the
     /// wait ends, it returns the last error.

@@ -81,6 +81,8 @@ pub(crate) struct Acquisition<'a> {
     takeover: Option<Takeover<'a>>,
     waiting: Waiting,
     failing_since: Option<Instant>,
+    /// The latest try has found the lease held, and the next one waits only for that to end.
+    awaits_holder: bool,
 }
 
 impl<'a> Acquisition<'a> {
@@ -98,6 +100,7 @@ impl<'a> Acquisition<'a> {
             takeover: Takeover::new(shared, lease, &settings),
             waiting: Waiting::new(settings.wait),
             failing_since: None,
+            awaits_holder: false,
         }
     }
 
@@ -111,6 +114,14 @@ impl<'a> Acquisition<'a> {
     pub(crate) fn floor(&self) -> i64 {
         let highest_seen = || self.shared.seen.highest_token(self.lease);
         self.owner.floor_of_lost_try.unwrap_or_else(highest_seen)
+    }
+
+    /// Follows each delay. Returns another if this process has just found the lease still held.
+    pub(crate) fn further_delay(&mut self) -> Option<Duration> {
+        let held = self.awaits_holder.then(|| self.shared.seen.still_held(self.lease, self.job));
+        let delay = held.flatten().and_then(|held| self.waiting.further_delay(held));
+        self.awaits_holder = delay.is_some();
+        delay
     }
 
     /// Precedes each try.
@@ -140,6 +151,9 @@ impl<'a> Acquisition<'a> {
         self.owner.floor_of_lost_try = None;
         let run = holding.run();
         self.shared.seen.note_token(&run.id.name, run.id.token.get());
+        if !self.owner.settings.wait.is_zero() {
+            self.shared.seen.note_own_holder(run, self.job);
+        }
         if self.shared.seen.is_outdated(&run.id) {
             run.lease.lose(Loss::Outdated);
         }
@@ -243,6 +257,13 @@ impl<'a> Acquisition<'a> {
         }
         if let Some(delay) = self.waiting.next_delay(&contended, sent) {
             trace!(target: TARGET, %lease, holder, "waiting for the lease");
+            // With an expired lease, a generation or a lost response, each try can end differently.
+            self.awaits_holder = !contended.remaining.is_zero()
+                && self.takeover.is_none()
+                && self.owner.floor_of_lost_try.is_none();
+            if self.awaits_holder {
+                self.shared.seen.note_holder(lease, *token, self.job);
+            }
             return Ok(delay);
         }
         debug!(target: TARGET, %lease, holder, "lease contended");

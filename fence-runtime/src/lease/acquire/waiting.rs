@@ -1,13 +1,17 @@
 //! How long a run waits for a lease that another run has, and how often it tries to acquire it.
 //!
 //! Each delay is random, between zero and an interval, so that many waiting runs do not query at
-//! once.
+//! once. While a run of this process has the lease, they
+//! [share their queries](crate::lease::state::own_holder).
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{base::limits::drawn_from, lease::run_error::Contended};
+use crate::{
+    base::limits::drawn_from,
+    lease::{run_error::Contended, state::own_holder::StillHeld},
+};
 
 /// The longest and the shortest interval from which a waiting run draws the delay before its next
 /// attempt.
@@ -45,18 +49,33 @@ impl Waiting {
     /// The delay before the next attempt. The previous attempt was made at `sent`. `None`: the run
     /// has waited long enough.
     pub(crate) fn next_delay(&mut self, contended: &Contended, sent: Instant) -> Option<Duration> {
-        let (interval, left) = if contended.remaining.is_zero() {
-            // The row is locked by a renewal or by another run's acquire, usually for a moment. But
-            // a fenced transaction of the last holder may last.
-            let locked = self.locked_since.get_or_insert(sent).elapsed();
-            let left = self.left().max(LEAST_LOCKED_TIMEOUT.saturating_sub(locked));
-            (locked.clamp(LOCKED_INTERVAL, WAITING_INTERVAL), left)
-        } else {
-            self.locked_since = None;
-            let interval = self.interval(contended.fence_token, sent);
-            (contended.remaining.min(interval).max(LEAST_WAITING_INTERVAL), self.left())
-        };
-        (!left.is_zero()).then(|| drawn_from(interval).min(left))
+        if !contended.remaining.is_zero() {
+            return self.delay_while_held(contended.fence_token, contended.remaining, sent);
+        }
+        // The row is locked by a renewal or by another run's acquire, usually for a moment. But a
+        // fenced transaction of the last holder may last.
+        let locked = self.locked_since.get_or_insert(sent).elapsed();
+        let left = self.left().max(LEAST_LOCKED_TIMEOUT.saturating_sub(locked));
+        draw(locked.clamp(LOCKED_INTERVAL, WAITING_INTERVAL), left)
+    }
+
+    /// The same after another run's response. This run asks no later than that one would.
+    pub(super) fn further_delay(
+        &mut self,
+        StillHeld { token, age }: StillHeld,
+    ) -> Option<Duration> {
+        self.delay_while_held(token, WAITING_INTERVAL.saturating_sub(age), Instant::now())
+    }
+
+    fn delay_while_held(
+        &mut self,
+        token: i64,
+        longest: Duration,
+        seen: Instant,
+    ) -> Option<Duration> {
+        self.locked_since = None;
+        let interval = self.interval(token, seen);
+        draw(longest.min(interval).max(LEAST_WAITING_INTERVAL), self.left())
     }
 
     /// If the lease changes hands often, a run that has waited through many owners polls more often
@@ -73,6 +92,10 @@ impl Waiting {
         let turns = token.saturating_sub(first).max(0) as f64;
         WAITING_INTERVAL.div_f64(1.0 + turns / TURNS_TO_HALF_AN_INTERVAL)
     }
+}
+
+fn draw(interval: Duration, left: Duration) -> Option<Duration> {
+    (!left.is_zero()).then(|| drawn_from(interval).min(left))
 }
 
 #[cfg(test)]

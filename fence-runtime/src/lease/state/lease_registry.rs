@@ -27,6 +27,7 @@ use crate::{
             active_run::Run,
             job_names::JobNames,
             name_cache::{NameCache, Pinned},
+            own_holder::{OwnHolder, StillHeld},
         },
     },
 };
@@ -52,6 +53,8 @@ struct Seen {
     jobs: JobNames,
     /// When this process last deleted what is not kept any longer.
     pruned_at: Option<Instant>,
+    /// Only runs with the option `wait` set it.
+    own_holder: Option<Box<OwnHolder>>,
 }
 
 impl SeenLeases {
@@ -69,6 +72,26 @@ impl SeenLeases {
         let mut leases = self.leases();
         let seen = leases.entry(lease);
         seen.highest_token = token.max(seen.highest_token);
+    }
+
+    pub(crate) fn note_own_holder(&self, run: &Run, job: &Arc<str>) {
+        self.leases()
+            .entry(&run.id.name)
+            .own_holder
+            .get_or_insert_default()
+            .acquired(&run.lease, job);
+    }
+
+    /// A run of this job has found the lease held under this token.
+    pub(crate) fn note_holder(&self, lease: &LeaseName, token: i64, job: &Arc<str>) {
+        if let Some(own) = &mut self.leases().entry(lease).own_holder {
+            own.found(token, job);
+        }
+    }
+
+    /// `None` if a waiting run of this job must ask the database.
+    pub(crate) fn still_held(&self, lease: &LeaseName, job: &str) -> Option<StillHeld> {
+        self.leases().get(lease)?.own_holder.as_ref()?.still_held(job)
     }
 
     pub(crate) fn note_outdated(&self, lease: &LeaseName, token: i64) {

@@ -10,6 +10,7 @@ pub(crate) mod lease_registry;
 #[cfg(test)]
 mod lease_registry_tests;
 pub(crate) mod name_cache;
+pub(crate) mod own_holder;
 pub(crate) mod pruning;
 pub(crate) mod shared;
 #[cfg(feature = "testing")]

@@ -53,6 +53,6 @@ impl Core {
             state.is_in_flight() || matches!(state, State::Done | State::Blocked(_, Recheck::Never))
         };
         let expected = self.states().filter(|(_, state)| !has_no_queue(*state)).count();
-        assert_eq!(waiting + self.alarms.len() + self.delays.len(), expected);
+        assert_eq!(waiting + self.alarms.len() + self.delays.len() + self.watching.len(), expected);
     }
 }

@@ -1,7 +1,10 @@
 //! What the event loop and the core send to each other.
 
 use super::{JobId, Key, Obstacle, PausedNames};
-use crate::work::{plan::request::Pending, sql::requests::Cursor};
+use crate::{
+    base::model::lease::LeaseName,
+    work::{plan::request::Pending, sql::requests::Poll},
+};
 
 /// The time in microseconds, by two clocks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,6 +28,8 @@ pub(crate) enum Event {
     Polled {
         paused: PausedNames,
         requests: Vec<Pending>,
+        /// Those of the poll's watched leases that nothing holds.
+        free: Vec<LeaseName>,
     },
     PollFailed,
     Planned(Vec<(Key, Outcome)>),
@@ -36,9 +41,8 @@ pub(crate) enum Event {
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Command {
-    /// Read the clock, the pauses and the requests after this cursor. The response is
-    /// [`Event::Polled`] or [`Event::PollFailed`].
-    Poll(Cursor),
+    /// The response is [`Event::Polled`] or [`Event::PollFailed`].
+    Poll(Poll),
     /// The response is one [`Event::Planned`] for all of these keys.
     Plan(Vec<ToPlan>),
     /// Acquire the key's lease and run it. The last response is [`Event::Ended`].

@@ -12,7 +12,7 @@
 //!                      │   lease in use here                 ▼ outcome
 //!                      ├─── more work, or an outdated plan ──┤
 //!                      ├─── due time ──────────── Sleeping ◀─┤
-//!                      ├─── delay or resume ────── Blocked ◀─┤
+//!                      ├─ delay, resume, release ─ Blocked ◀─┤
 //!                      └─── request has ended ─────── Done ◀─┘
 //! ```
 //!
@@ -97,6 +97,8 @@ pub(super) struct Core {
     alarms: Queue,
     /// The keys that wake after a delay.
     delays: Queue,
+    /// The keys that wake when a poll finds their lease free.
+    watching: Queue,
 
     turns: HashMap<LeaseName, Turn>,
     /// Includes each lease whose owner waits for a slot while other keys are queued.
@@ -121,6 +123,7 @@ impl Core {
             planned: Lanes::default(),
             alarms: Queue::new(),
             delays: Queue::new(),
+            watching: Queue::new(),
             turns: HashMap::new(),
             contested: BTreeSet::new(),
             slots: Slots::new(config.concurrency, config.lists, config.continuous),
@@ -138,7 +141,7 @@ impl Core {
         match event {
             Event::Listed { list, changed, left } => self.listed(list, changed, left),
             Event::Changed(jobs) => self.changed(jobs),
-            Event::Polled { paused, requests } => self.polled(paused, requests),
+            Event::Polled { paused, requests, free } => self.polled(paused, requests, &free),
             Event::PollFailed => self.poll_failed(),
             Event::Planned(outcomes) => {
                 self.is_planning = false;

@@ -39,7 +39,7 @@ impl Core {
             }
         }
         // The request may have been for work that its job tries too, which has a new backoff now.
-        if key.request().is_some() && has_changed_rows {
+        if key.request().is_some_and(|request| !request.is_passed_over) && has_changed_rows {
             self.wake(&Key::Job(key.job()));
         }
     }
@@ -133,6 +133,8 @@ impl Core {
         let is_wait_over = turn.delays >= DELAYS_IN_PASS || obstacle == Obstacle::RunningElsewhere;
         if self.mode == Mode::Pass && is_wait_over {
             self.set_state(key, State::Blocked(obstacle, Recheck::Never));
+        } else if self.is_urgent(key, obstacle) && self.can_watch() {
+            self.watch(key, obstacle);
         } else {
             self.delay(key, obstacle, turn.delays);
         }
@@ -178,8 +180,8 @@ impl Core {
         self.set_state_at(key, State::Blocked(obstacle, Recheck::AfterDelay), end);
     }
 
-    /// A continuous job and a trigger must start soon after their lease is free. So the delay of
-    /// the key that checks the lease for them does not grow.
+    /// A continuous job and a trigger must start soon after their lease is free. So that lease is
+    /// watched, and the delay of a key that is not watching it does not grow.
     fn is_urgent(&self, key: &Key, obstacle: Obstacle) -> bool {
         let is_urgent = |lane: &Lane| {
             self.slots.is_exempt(lane) || (*lane == Lane::Triggers && obstacle.is_held())

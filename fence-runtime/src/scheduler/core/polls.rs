@@ -1,15 +1,17 @@
-//! When to poll, and what a poll's result means for paused keys.
+//! When to poll, and what a poll's result means for blocked keys.
 
-use super::{Command, Core, Obstacle, PausedNames, State};
+use super::{Command, Core, Key, Obstacle, PausedNames, State, state::Recheck};
 use crate::{
-    base::order::Order,
-    work::{plan::request::Pending, sql::requests::Cursor},
+    base::{model::lease::LeaseName, order::Order},
+    work::{plan::request::Pending, sql::requests::Poll},
 };
 
-/// In microseconds: the longest time between polls during an outage or a pause.
+/// In microseconds: the longest time between polls during an outage, a pause or a watch.
 const LONGEST_SHORT_INTERVAL: i64 = 5_000_000;
 /// In microseconds: the delay of a poll that is needed before the next regular one.
 const EARLY_POLL_DELAY: i64 = 20_000;
+/// How many leases one poll checks.
+const MOST_WATCHED: usize = 200;
 
 pub(super) struct Polls {
     interval: i64,
@@ -28,7 +30,7 @@ impl Polls {
         Self { interval, next: Some(0), is_online: false, paused, has_unconfirmed_pause: false }
     }
 
-    /// The interval during an outage or a pause. It is also the step of a blocked key's delay.
+    /// The interval during an outage, a pause or a watch, and the step of a blocked key's delay.
     pub(super) fn short_interval(&self) -> i64 {
         self.interval.min(LONGEST_SHORT_INTERVAL)
     }
@@ -44,21 +46,28 @@ impl Core {
     }
 
     /// Begins a poll outside a tick. None may be in flight.
-    pub(crate) fn begin_poll(&mut self) -> Cursor {
+    pub(crate) fn begin_poll(&mut self) -> Poll {
         self.polls.next = None;
-        self.requests.cursor()
+        let watched = self.watching.values().map(|key| key.lease().clone()).collect();
+        Poll { cursor: self.requests.cursor(), watched }
     }
 
     pub(super) fn poll_if_due(&mut self) {
         if self.polls.next.is_some_and(|time| time <= self.now.local) {
-            let cursor = self.begin_poll();
-            self.commands.push(Command::Poll(cursor));
+            let poll = self.begin_poll();
+            self.commands.push(Command::Poll(poll));
         }
     }
 
-    pub(super) fn polled(&mut self, paused: PausedNames, requests: Vec<Pending>) {
+    pub(super) fn polled(
+        &mut self,
+        paused: PausedNames,
+        requests: Vec<Pending>,
+        free: &[LeaseName],
+    ) {
         let polls = &mut self.polls;
-        let interval = if paused.is_empty() { polls.interval } else { polls.short_interval() };
+        let awaits_change = !paused.is_empty() || !self.watching.is_empty();
+        let interval = if awaits_change { polls.short_interval() } else { polls.interval };
         polls.next = Some(self.now.local + interval);
         polls.is_online = true;
         if std::mem::take(&mut polls.has_unconfirmed_pause) || polls.paused != paused {
@@ -66,6 +75,20 @@ impl Core {
             self.pauses_changed();
         }
         self.receive(requests);
+        let waiting = self.watching.values().filter(|key| free.contains(key.lease()));
+        for key in Vec::from_iter(waiting.cloned()) {
+            self.wake(&key);
+        }
+    }
+
+    pub(super) fn can_watch(&self) -> bool {
+        self.watching.len() < MOST_WATCHED
+    }
+
+    /// Lets the polls check the key's lease, which costs much less than a plan after each delay.
+    pub(super) fn watch(&mut self, key: &Key, obstacle: Obstacle) {
+        self.set_state_at(key, State::Blocked(obstacle, Recheck::WhenFree), self.now.local);
+        self.poll_within(self.polls.short_interval());
     }
 
     pub(super) fn poll_failed(&mut self) {

@@ -43,6 +43,8 @@ pub(crate) enum Obstacle {
 pub(crate) enum Recheck {
     AfterDelay,
     AtDueTime,
+    /// When a poll finds its lease free.
+    WhenFree,
     Never,
 }
 

@@ -122,6 +122,7 @@ impl Core {
                 Place::Timers(&mut self.alarms)
             }
             State::Blocked(_, Recheck::AfterDelay) => Place::Timers(&mut self.delays),
+            State::Blocked(_, Recheck::WhenFree) => Place::Timers(&mut self.watching),
             State::Planning | State::Acquiring | State::Running => return None,
             State::Blocked(_, Recheck::Never) | State::Done => return None,
         })

@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use super::{
-    Start,
+    Start, backlog,
     changes::Changes,
     rows::{NEW, WorkRow, WorkState, new_version},
     snapshot::Snapshot,
@@ -31,6 +31,10 @@ pub(crate) struct Attempt {
     pub(crate) history: Option<Duration>,
     /// The row's version after the release. A release that is repeated recognizes its work by it.
     pub(crate) released_version: i64,
+    /// The schedule row's version after a success that is behind, if nothing else has changed it.
+    pub(crate) succeeded_version: i64,
+    /// What the plan has read, if the next one can do without a read.
+    pub(super) backlog: Option<Box<Snapshot>>,
 }
 
 /// What an attempt knows about its work row.
@@ -58,12 +62,15 @@ impl Attempt {
     ) -> Self {
         let now = snapshot.now;
         let due = start.row.period_end.unwrap_or(0).saturating_add(start_delay);
+        let stored = snapshot.work.iter().find(|row| row.work_key == start.row.work_key);
+        let due = stored.map_or(due, |row| snapshot.retry_at(row).max(due));
         let valid = match snapshot.is_remembered {
             true => due.max(now - ESTIMATE_TOLERANCE)..=now.saturating_add(ESTIMATE_TOLERANCE),
             false => 0..=i64::MAX,
         };
         let row_state = if start.row.version == NEW { RowState::New } else { RowState::Stored };
         Self {
+            backlog: backlog::of(&start, &changes, snapshot),
             row_state,
             start,
             changes,
@@ -73,6 +80,7 @@ impl Attempt {
             reads_period: snapshot.reads_period(),
             history,
             released_version: new_version(),
+            succeeded_version: new_version(),
         }
     }
 

@@ -10,7 +10,7 @@
 //! | [`retirement`] | what a retired job owes when it returns |
 //! | [`conflict`] | what shows that two jobs take each other's periods |
 //! | [`effects`] | which of an operator's actions has an effect in which phase |
-//! | [`on_track`] | what a scheduler may remember in place of reading a job's rows |
+//! | [`memory`], [`on_track`], [`backlog`] | what a scheduler remembers in place of a read |
 //! | [`amend`] | what changes when a job is rejected or leaves its list |
 //!
 //! A plan takes effect only if the rows that it has read still have their `version`, so replicas
@@ -21,6 +21,7 @@ use crate::base::{error::Error, model::completion::Completion};
 
 pub(crate) mod amend;
 pub(crate) mod attempt;
+mod backlog;
 mod calendar;
 pub(crate) mod changes;
 mod clock_jump;
@@ -31,8 +32,9 @@ mod delay;
 mod edit;
 pub(crate) mod effects;
 pub(crate) mod lookup;
+pub(crate) mod memory;
 mod names;
-pub(crate) mod on_track;
+mod on_track;
 pub(crate) mod phase;
 mod ranges;
 pub(crate) mod request;

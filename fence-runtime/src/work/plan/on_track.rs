@@ -16,9 +16,7 @@ use std::{
 };
 
 use super::{
-    Plan, Step,
     attempt::Attempt,
-    changes::ScheduleChange,
     rows::ScheduleRow,
     rules::Rules,
     snapshot::{LeaseState, Snapshot},
@@ -108,13 +106,5 @@ impl ScheduleRow {
         (self.catch_up, self.max_attempts, self.starts_at, self.has_max_runtime).hash(&mut hasher);
         self.start_delay.hash(&mut hasher);
         hasher.finish() as u32
-    }
-}
-
-impl Plan {
-    /// Whether it only starts the next occurrence. Any other plan needs the stored rows.
-    pub(crate) fn needs_no_read(&self) -> bool {
-        matches!(&self.step, Step::Start(start) if start.is_on_time)
-            && !self.changes.schedule.as_ref().is_some_and(ScheduleChange::is_revision)
     }
 }

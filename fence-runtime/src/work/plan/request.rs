@@ -58,6 +58,9 @@ pub(crate) struct RunRequest {
     pub(crate) job: Arc<str>,
     pub(crate) work_key: Arc<str>,
     pub(crate) kind: WorkKind,
+    /// The work is an earlier period that its schedule no longer tries, so the request's end
+    /// changes no plan of its job.
+    pub(crate) is_passed_over: bool,
 }
 
 impl RunRequest {

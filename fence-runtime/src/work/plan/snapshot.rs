@@ -35,7 +35,7 @@ impl Target {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) now: i64,
-    /// It was not read but derived from [`OnTrack`](super::on_track::OnTrack), so `now` is an
+    /// It was not read but derived from [`Memory`](super::memory::Memory), so `now` is an
     /// estimate.
     pub(crate) is_remembered: bool,
     pub(crate) lease_name: String,

@@ -1,11 +1,13 @@
-//! What a scheduler polls for: requests, pauses, and jobs that others have changed.
+//! What a scheduler polls for: requests, pauses, free leases, and jobs that others have changed.
+
+use std::collections::HashSet;
 
 use crate::{
     base::model::{
         lease::LeaseName,
         pauses::{AFTER_RULES, Pauses, RULE},
     },
-    db::{Link, List, statements, values},
+    db::{Link, List, Tables, statements, values},
     work::plan::{
         request::{Pending, RETRY, RunRequest},
         rows::WorkKind,
@@ -21,24 +23,25 @@ statements! {
         SELECT {now} AS now_us, r.request_id AS id, r.lease_name, COALESCE(n.job, r.job) AS job,
             r.kind, r.work_key, r.requested_at, r.version,
             CASE WHEN s.state IN ('left', 'retired') THEN s.state_since END AS retired_at,
-            NULL AS job_pause
+            NULL AS job_pause,
+            CASE WHEN r.cause IS NOT NULL AND r.work_key <> s.last_key THEN 1 END AS is_passed_over
         FROM (SELECT 1 AS one) one
         LEFT JOIN (
             SELECT * FROM (
                 SELECT request_id, lease_name, job, kind, work_key, requested_at, version,
-                    schedule_id
+                    schedule_id, cause
                 FROM {work} WHERE request_id > $after AND request_id < $retries
                 ORDER BY request_id LIMIT $limit) a
             UNION ALL
             SELECT * FROM (
                 SELECT request_id, lease_name, job, kind, work_key, requested_at, version,
-                    schedule_id
+                    schedule_id, cause
                 FROM {work} WHERE request_id > $after_retry
                 ORDER BY request_id LIMIT $limit) b) r ON 1 = 1
         LEFT JOIN {schedules} s ON s.lease_name = r.lease_name AND s.schedule_id = r.schedule_id
         LEFT JOIN {names} n ON n.lease_name = r.lease_name AND n.schedule_id = r.schedule_id
         UNION ALL
-        SELECT {now}, NULL, {lease_key}, NULL, NULL, NULL, NULL, NULL, NULL, {bytes paused}
+        SELECT {now}, NULL, {lease_key}, NULL, NULL, NULL, NULL, NULL, NULL, {bytes paused}, NULL
         FROM {leases} l
         WHERE {lease_key} >= $rules AND {lease_key} < $after_rules AND paused IS NOT NULL";
 
@@ -61,28 +64,48 @@ pub(crate) struct Cursor {
     pub(crate) retries: Option<String>,
 }
 
-/// The clock, the pauses, and the requests that follow the cursor, in no order.
-pub(crate) async fn poll(
-    link: &mut Link<'_>,
-    Cursor { others, retries }: &Cursor,
-) -> sqlx::Result<(i64, Pauses, Vec<Pending>)> {
+/// What one poll asks for, beside the clock and the pauses.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Poll {
+    pub(crate) cursor: Cursor,
+    /// The leases that another process was holding, and for which urgent work waits.
+    pub(crate) watched: Vec<LeaseName>,
+}
+
+pub(crate) struct Found {
+    pub(crate) now: i64,
+    pub(crate) pauses: Pauses,
+    /// Those that follow the cursor, in no order.
+    pub(crate) requests: Vec<Pending>,
+    /// The watched leases that nothing holds.
+    pub(crate) free: Vec<LeaseName>,
+}
+
+pub(crate) async fn poll(link: &mut Link<'_>, poll: &Poll) -> sqlx::Result<Found> {
+    let Cursor { others, retries } = &poll.cursor;
     let values = values!(
         after: others.as_deref().unwrap_or(""), after_retry: retries.as_deref().unwrap_or(RETRY),
         retries: RETRY, limit: REQUESTS_READ as i64, rules: RULE, after_rules: AFTER_RULES,
     );
     // Not prepared, because the best join depends on the size of the tables.
-    let response = link.read(List::text(POLL.inline(link.tables, &values))).await?;
-    let (mut requests, mut pauses) = (Vec::new(), Vec::new());
+    let sql = POLL.inline(link.tables, &values) + &with_held_leases(link.tables, &poll.watched);
+    let response = link.read(List::text(sql)).await?;
+    let (mut requests, mut pauses, mut held) = (Vec::new(), Vec::new(), HashSet::new());
     for row in response.rows_with("id") {
         if let Some(reason) = row.opt_text("job_pause")? {
             pauses.push((row.text("lease_name")?, reason));
         } else if let Some(Ok(lease)) = row.opt_text("lease_name")?.map(LeaseName::new) {
+            let Some(id) = row.opt_text("id")? else {
+                held.insert(lease);
+                continue;
+            };
             let request = RunRequest {
-                id: row.text("id")?,
+                id,
                 lease,
                 job: row.text("job")?.into(),
                 work_key: row.text("work_key")?.into(),
                 kind: WorkKind::from_word(&row.text("kind")?),
+                is_passed_over: row.opt_int("is_passed_over")?.is_some(),
             };
             requests.push(Pending {
                 request,
@@ -93,7 +116,25 @@ pub(crate) async fn poll(
         }
     }
     let now = response.int("now_us")?.ok_or(sqlx::Error::RowNotFound)?;
-    Ok((now, pauses.into_iter().collect(), requests))
+    let free = poll.watched.iter().filter(|lease| !held.contains(*lease)).cloned().collect();
+    Ok(Found { now, pauses: pauses.into_iter().collect(), requests, free })
+}
+
+/// Follows [`POLL`], and adds a row for each of these leases that is held.
+fn with_held_leases(tables: &Tables, leases: &[LeaseName]) -> String {
+    if leases.is_empty() {
+        return String::new();
+    }
+    let dialect = tables.dialect;
+    format!(
+        " UNION ALL SELECT {now}, NULL, {}, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL \
+         FROM {} l WHERE l.lease_name IN ({}) AND {} > {now}",
+        dialect.lease_key(),
+        tables.leases(),
+        Vec::from_iter(leases.iter().map(|lease| dialect.key(lease.as_str()))).join(", "),
+        dialect.micros("l.leased_until"),
+        now = dialect.now()
+    )
 }
 
 /// A name of a job whose row another process has changed.

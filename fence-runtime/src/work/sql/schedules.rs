@@ -55,8 +55,11 @@ statements! {
 
     /// For a success that `ADVANCE` cannot learn of from the completion record of `last_key`, or
     /// that ends being overdue. A delayed job is on track for the periods whose delay has passed.
+    ///
+    /// A plan from memory expects `$expected_version`, which must not hide another's change.
     pub(super) BACK_ON_TRACK = "
-        UPDATE {schedules} SET version = $new_version, updated_at = {now}, succeeded_at = {now},
+        UPDATE {schedules} SET updated_at = {now}, succeeded_at = {now},
+            version = CASE WHEN version = $version THEN $expected_version ELSE $new_version END,
             on_track_at = CASE WHEN on_track_at BETWEEN {now} - $start_delay AND {now}
                 THEN on_track_at ELSE {now} - $start_delay END,
             overdue_at = CASE WHEN state <> 'active' THEN overdue_at END

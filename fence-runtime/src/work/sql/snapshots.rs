@@ -34,12 +34,15 @@ pub(super) const COLUMNS: &str = "
     wd.fence_token AS row_done_token, {micros wd.done_at} AS row_done_us, {n.*}, {s.*}, {w.*}";
 
 /// `{other_jobs}`: the columns that show whether the lease has other schedules, and work of those.
+/// MySQL reads all work of the lease for each row of the result, so that is left out if it can be.
 pub(super) const OTHER_JOBS: &str = "
     (SELECT MIN(j.schedule_id) FROM {schedules} j
         WHERE j.lease_name = $lease AND j.schedule_id <> COALESCE(n.schedule_id, 0)) AS other_id,
-    (SELECT MIN(v.schedule_id) FROM {work} v WHERE v.lease_name = $lease
+    CASE WHEN EXISTS (SELECT 1 FROM {schedules} j
+        WHERE j.lease_name = $lease AND j.schedule_id <> n.schedule_id)
+    THEN (SELECT MIN(v.schedule_id) FROM {work} v WHERE v.lease_name = $lease
         AND v.work_key > COALESCE(s.last_key, '') AND v.schedule_id <> n.schedule_id)
-    AS other_work_id";
+    END AS other_work_id";
 
 /// `{job_tables}`: `l`, `n`, `m` and `s`, to follow `FROM`.
 pub(super) const JOB_TABLES: &str = "

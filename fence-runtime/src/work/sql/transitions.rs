@@ -371,6 +371,9 @@ pub(super) fn mark_steps(id: &Identity, new: Option<&Arc<Attempt>>) -> List {
 /// For a transaction that holds the fence's lock, has released the lease, and completes the run.
 pub(crate) fn succeed(id: &Identity, attempt: &Attempt) -> List {
     let values = values!(..of_run(&id.claim(), attempt), token: id.token, outcome: Note(SUCCEEDED));
+    let values = values!(
+        ..values, version: attempt.changes.version, expected_version: attempt.succeeded_version,
+    );
     let is_continuous = attempt.row().kind == WorkKind::Continuous;
     let end = if is_continuous { END_CONTINUOUS } else { COMPLETE };
     let make_up = |key: &String| List::of(&[MAKE_UP], &values!(..values, work_key: key));

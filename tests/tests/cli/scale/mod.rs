@@ -3,6 +3,7 @@
 
 mod counters;
 mod incident;
+mod recovery;
 
 use fence_runtime::{
     Admin, Backend,

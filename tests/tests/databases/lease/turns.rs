@@ -2,7 +2,7 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use fence_runtime::{Error, TxOptions};
+use fence_runtime::{Error, RunError, TxOptions, Work};
 use fence_tests::{
     app::eventually,
     conformance,
@@ -29,9 +29,11 @@ mod on_a_server {
     fence_tests::conformance! { on postgres, mysql, mariadb:
         a_lock_that_passes_is_no_contention,
         who_waits_for_an_open_transaction_asks_seldom,
+        waiters_in_one_process_share_their_queries,
     }
     use super::{
-        a_lock_that_passes_is_no_contention, who_waits_for_an_open_transaction_asks_seldom,
+        a_lock_that_passes_is_no_contention, waiters_in_one_process_share_their_queries,
+        who_waits_for_an_open_transaction_asks_seldom,
     };
 }
 
@@ -149,4 +151,43 @@ where
     assert!(asked < 40, "{asked} times in four seconds");
     _ = a.run(Commit).await;
     assert_eq!(within("its turn", waiting).await.unwrap(), 2);
+}
+
+async fn waiters_in_one_process_share_their_queries<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let _busy = whole_machine().await;
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let fence = builder.default_ttl(HOUR).build().await.unwrap();
+    let (end, ends) = tokio::sync::oneshot::channel::<()>();
+    let holder = fence.start(job(LEASE, |_| Box::pin(ends)).wait(HOUR)).await.unwrap();
+    proxy.record();
+    let waiter = |_| tokio::spawn(fence.run(token_of(LEASE).wait(HOUR)));
+    let waiters = Vec::from_iter((0..WAITERS).map(waiter));
+    let tries = || proxy.count_recorded(D::ACQUIRE);
+    eventually("each has tried", async || tries() >= WAITERS).await;
+
+    let (started, before) = (Instant::now(), tries());
+    sleep(ms(2000)).await;
+    // On its own, each would try twice a second. All that wake during one query send their own.
+    let rate = (tries() - before) as f64 / started.elapsed().as_secs_f64();
+    assert!(rate < WAITERS as f64, "{rate} tries a second");
+
+    // The queries of the others do not hide the pause of one job.
+    let paused =
+        tokio::spawn(fence.run(token_of(LEASE).work(Work::unnamed().name("other")).wait(HOUR)));
+    // MySQL gets the name in hexadecimal.
+    let has_tried = async || ["other", "6f74686572"].iter().any(|it| proxy.count_recorded(it) > 0);
+    eventually("it has tried", has_tried).await;
+    fence.admin().pause_unknown_job("other", "a test").await.unwrap();
+    assert!(matches!(within("its wait ends", paused).await.unwrap(), Err(RunError::Paused(_))));
+
+    // A pause still ends every wait.
+    fence.admin().pause(&LEASE.parse().unwrap(), "a test").await.unwrap();
+    for waited in within("the waits end", join_all(waiters)).await {
+        assert!(matches!(waited.unwrap(), Err(RunError::Paused(_))));
+    }
+    _ = end.send(());
+    _ = holder.await;
 }

@@ -9,6 +9,7 @@ use fence_tests::{
     proxy::{Proxy, Route},
     servers::{ConnectOptionsOf, InnoDb, PostgresDb, SqliteDb},
 };
+use futures_util::FutureExt;
 use sqlx::pool::PoolOptions;
 
 use super::*;
@@ -18,6 +19,16 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_renamed_job_costs_no_more,
     unfinished_work_costs_no_more,
     bulk_actions_work_in_batches,
+    idle_work_is_cancelled_in_batches,
+}
+
+mod plans {
+    use super::*;
+
+    conformance! { on postgres, pgbouncer, mysql, mariadb:
+        a_standby_sends_only_its_polls,
+        the_end_of_a_retry_does_not_plan_its_job,
+    }
 }
 
 mod combined_read {
@@ -181,6 +192,74 @@ async fn bulk_actions_work_in_batches<D: Metered>(db: D) {
         // A batch has 100 leases. The rest is for connecting and for checking the selector.
         assert!((1..=LEASES / 100 * per_batch + 20).contains(&cost), "{action}: {cost}");
     }
+}
+
+async fn idle_work_is_cancelled_in_batches<D: Metered>(db: D) {
+    const LEASES: u64 = 200;
+    let service = db.fence().await;
+    let payout = |n| failing::<D>(&format!("payout:{n}"), Work::once("k").name("pay"));
+    service.scheduler().each(async || anyhow::Ok(0..LEASES), payout).run_due().await.unwrap();
+    service.released().await;
+    let tokens =
+        "SELECT count(*) FROM fenced_job_leases WHERE outcome LIKE 'failed%' AND owner_token <> ''";
+    assert_eq!(db.int(tokens).await, LEASES as i64);
+
+    let (fence, meter) = db.metered().await;
+    let (admin, all) = (fence.admin(), Selector::all().job("pay"));
+    let (cancelled, cost) = meter.count(admin.cancel(&all, HOUR, "why")).await;
+    assert_eq!(cancelled.unwrap().len() as u64, LEASES);
+    assert_eq!(db.int(tokens).await, 0, "each token is raised");
+    assert!((1..=LEASES / 4).contains(&cost), "{cost}");
+}
+
+async fn a_standby_sends_only_its_polls<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let serve = |fence: &Fence<D::Db>| {
+        let add = |all: Scheduler<'static, D::Db>, n| {
+            all.continuous(move || -> TestJob<D> {
+                job(format!("consumer:{n}"), |ctx| Box::pin(ctx.stopping().map(Ok)))
+            })
+        };
+        tokio::spawn((0..10).fold(scheduler(fence), add).run())
+    };
+    let holders = "SELECT holder, count(*) FROM fenced_job_leases GROUP BY holder";
+    let active = replica(&db, "active").await;
+    serve(&active);
+    await_rows(&db, holders, &["active 10"]).await;
+
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let standby = builder.holder("standby").default_ttl(HOUR).build().await.unwrap();
+    serve(&standby);
+    // The first polls come with the plans that find the leases held.
+    for _ in 0..2 {
+        proxy.record();
+        eventually("it polls", async || proxy.count_recorded("fence_poll") >= 20).await;
+    }
+    assert_eq!(proxy.count_recorded("fence_read_schedule"), 0);
+
+    active.shutdown(HOUR).await;
+    await_rows(&db, holders, &["standby 10"]).await;
+    standby.shutdown(HOUR).await;
+}
+
+/// Each plan of the job would read the rows of all other retries.
+async fn the_end_of_a_retry_does_not_plan_its_job<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    const MISSED: u32 = 50;
+    let (proxy, builder) = Proxy::before_pool(&db, 2).await;
+    let fence = builder.default_ttl(HOUR).build().await.unwrap();
+    let work = yearly().required(true).starts(SystemTime::now() - YEAR * (MISSED + 1));
+    let run_due = || fence.scheduler().job(|| completing::<D>(LEASE, work.clone())).run_due();
+    run_due().await.unwrap();
+    fence.admin().retry(&Selector::all(), "why", |_| ()).await.unwrap();
+    proxy.record();
+    assert_eq!(run_due().await.unwrap().succeeded, u64::from(MISSED));
+    let plans = proxy.count_recorded("fence_read_schedule");
+    assert!((1..10).contains(&plans), "{plans}");
 }
 
 /// Each job must get its own rows, also beside `once` work and with any characters in its names.

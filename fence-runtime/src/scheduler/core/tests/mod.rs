@@ -23,6 +23,7 @@ fn pending(id: &str, job: &JobId, version: i64) -> Pending {
         job: job.name.clone(),
         work_key: id.into(),
         kind: WorkKind::Occurrence,
+        is_passed_over: false,
     };
     Pending { request, requested_at: 0, version, retired_at: None }
 }

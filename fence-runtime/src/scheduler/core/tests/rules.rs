@@ -52,7 +52,7 @@ impl Driver {
     }
 
     fn poll(&mut self, requests: Vec<Pending>) {
-        self.send(Event::Polled { paused: PausedNames::new(), requests });
+        self.send(Event::Polled { paused: PausedNames::new(), requests, free: Vec::new() });
     }
 
     /// Responds to the current batch, and returns its size.
@@ -203,17 +203,23 @@ fn one_query_checks_all_retries_of_a_paused_lease() {
 }
 
 #[test]
-fn the_delay_does_not_grow_while_a_trigger_waits_for_the_lease() {
+fn a_trigger_is_planned_when_a_poll_finds_its_lease_free() {
     let jobs = tenants("a", 1);
     let mut driver = Driver::new(4, &[&jobs]);
+    let requests = vec![pending("a", &jobs[0], 1)];
     driver.set_clock(SECOND);
-    driver.poll(vec![pending("a", &jobs[0], 1)]);
+    driver.poll(requests.clone());
+    driver.plan_all(Outcome::Blocked(Obstacle::HeldElsewhere));
     for _ in 0..5 {
-        assert_eq!(driver.planning.len(), 1);
-        driver.plan_all(Outcome::Blocked(Obstacle::HeldElsewhere));
+        assert!(driver.core.next_timer() <= Some(5 * SECOND));
+        assert_eq!(driver.core.begin_poll().watched, [jobs[0].lease.clone()]);
         driver.now.local += 5 * SECOND;
-        driver.tick();
+        driver.poll(requests.clone());
+        assert_eq!(driver.planning.len(), 0);
     }
+    let free = vec![jobs[0].lease.clone()];
+    driver.send(Event::Polled { paused: PausedNames::new(), requests, free });
+    assert_eq!(driver.planning.len(), 1);
 }
 
 /// The first list has the only slot that it may hold whenever the shared lease becomes free.

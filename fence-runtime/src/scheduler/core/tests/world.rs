@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::*;
-use crate::work::sql::requests::{Cursor, REQUESTS_READ};
+use crate::work::sql::requests::{Poll, REQUESTS_READ};
 
 /// The ordinary lists. One more has the job [`CONTINUOUS`].
 pub(super) const LISTS: usize = 3;
@@ -27,7 +27,7 @@ pub(super) struct Row {
 
 /// A command is first carried out, and its response is delivered at another time.
 enum InFlight {
-    Poll(Cursor),
+    Poll(Poll),
     Plan(Vec<ToPlan>),
     Acquire(Key),
     Run(Key),
@@ -103,7 +103,7 @@ impl World {
     pub(super) fn tick(&mut self) {
         for command in self.core.tick(self.now) {
             match command {
-                Command::Poll(cursor) => self.in_flight.push(InFlight::Poll(cursor)),
+                Command::Poll(poll) => self.in_flight.push(InFlight::Poll(poll)),
                 Command::Plan(batch) => {
                     assert!(batch.len() <= BATCH);
                     assert!(batch.iter().all(|it| self.job(&it.key).list.is_some()));
@@ -141,7 +141,7 @@ impl World {
                 return true;
             }
             InFlight::Poll(_) if is_lost => Event::PollFailed,
-            InFlight::Poll(cursor) => self.poll(&cursor),
+            InFlight::Poll(poll) => self.poll(poll),
             InFlight::Plan(batch) => {
                 let mut outcome =
                     |it: &ToPlan| if is_lost { Outcome::Failed } else { self.plan(it) };
@@ -171,14 +171,16 @@ impl World {
         self.send(event);
     }
 
-    fn poll(&self, cursor: &Cursor) -> Event {
+    fn poll(&self, Poll { cursor, mut watched }: Poll) -> Event {
         let page = |is_retry: bool, after: Option<String>| {
             let all = self.requests.values().map(|row| &row.pending);
             let of_kind = all.filter(move |it| it.request.is_retry() == is_retry);
             of_kind.filter(move |it| Some(&it.request.id) > after.as_ref()).take(REQUESTS_READ)
         };
         let requests = page(false, cursor.others.clone()).chain(page(true, cursor.retries.clone()));
-        Event::Polled { paused: self.paused.clone(), requests: requests.cloned().collect() }
+        let requests = requests.cloned().collect();
+        watched.retain(|lease| !self.held_elsewhere.contains(lease));
+        Event::Polled { paused: self.paused.clone(), requests, free: watched }
     }
 
     fn plan(&mut self, ToPlan { key, is_new }: &ToPlan) -> Outcome {

@@ -167,6 +167,10 @@ async fn a_schema_or_a_prefix_that_is_no_plain_name_is_refused<D: TestDb>(db: D)
         assert!(said(&error), "{error}");
         assert!(said(&migrate::steps::<D::Db>(Some(word), "").unwrap_err()));
     }
+    let long = &"a".repeat(1 << 20);
+    for (schema, prefix) in [(Some(&**long), ""), (None, long)] {
+        assert!(migrate::steps::<D::Db>(schema, prefix).unwrap_err().to_string().len() < 300);
+    }
     assert_eq!(builder(&db).schema("").build().await.unwrap_err().kind(), ErrorKind::Config);
     nothing_is_left(&db, "bad words").await;
 }
