@@ -35,6 +35,8 @@ pub(super) struct Confirmation {
     as_of: Option<u64>,
     /// How many units the operator saw.
     shown: Option<u64>,
+    /// The IDs of the units to cancel, with dots between them.
+    units: Option<String>,
 }
 
 pub(super) async fn act(
@@ -158,7 +160,8 @@ impl Dashboard {
         let selector = as_of.into_iter().fold(link.selector()?, |it, time| it.as_of(time));
         let (job, key) = (link.job.clone(), link.key.clone().unwrap_or_default());
         let shown = form.shown.unwrap_or(0);
-        Ok(Command { action, lease, job, key, selector, shown, reason, actor })
+        let units = form.units.map(|ids| ids.split('.').map(str::to_owned).collect());
+        Ok(Command { action, lease, job, key, selector, shown, units, reason, actor })
     }
 
     /// Returns what it has changed.

@@ -1,18 +1,20 @@
 //! Performs an action that a visitor has confirmed.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use self::Effect::{Changed, Unchanged};
 use super::link::{Action, Notice};
 use crate::{
     admin::{
-        Admin, CancelOutcome, LeaseReport, Request, Retried, Revocation, Selector, WorkAction,
+        Admin, CancelOutcome, LeaseReport, OpenWork, Request, Retried, Revocation, Selector,
+        WorkAction,
     },
     base::{
         error::{Error, ErrorKind},
         model::lease::LeaseName,
         text::sentence,
     },
+    db::tables::digest,
 };
 
 /// How long a revocation waits for open fenced transactions.
@@ -28,6 +30,8 @@ pub(super) struct Command {
     pub(super) selector: Selector,
     /// How many units the confirmation has shown.
     pub(super) shown: u64,
+    /// The [IDs](unit_id) of the units that a cancellation's form has counted.
+    pub(super) units: Option<HashSet<String>>,
     pub(super) reason: String,
     pub(super) actor: Option<String>,
 }
@@ -108,9 +112,22 @@ async fn retry(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
     })
 }
 
+/// Identifies a unit of work in a form, also after further attempts.
+pub(super) fn unit_id(unit: &OpenWork) -> String {
+    digest(&format!("{}\n{}", unit.lease, unit.work_key))
+}
+
 async fn cancel(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
-    let Command { selector, shown, reason, .. } = command;
-    let all = match admin.cancel(selector, REVOKE_TIMEOUT, reason).await {
+    let Command { selector, shown, units, reason, .. } = command;
+    let cancelled = match units {
+        Some(ids) => {
+            let mut open = admin.open_work(selector).await?;
+            open.retain(|unit| ids.contains(&unit_id(unit)));
+            admin.cancel_work(&open, REVOKE_TIMEOUT, reason).await
+        }
+        None => admin.cancel(selector, REVOKE_TIMEOUT, reason).await,
+    };
+    let all = match cancelled {
         Err(error) if error.is_unknown() => return Ok(Changed(Notice::CancelDraining, None)),
         all => all?,
     };
@@ -118,6 +135,7 @@ async fn cancel(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
     Ok(match all.iter().filter(|it| it.has_changed).count() as u64 {
         0 if completed > 0 => Unchanged("That work was completed first, and is done.".into()),
         0 if !all.is_empty() => Unchanged("That work was already cancelled, or has ended.".into()),
+        0 if units.is_some() => Unchanged("That work has ended meanwhile.".into()),
         0 => Unchanged("That work has ended, or has started or ended an attempt meanwhile.".into()),
         count if completed > 0 => Changed(Notice::CompletedFirst, Some(count)),
         count if count < *shown => Changed(Notice::PartlyCancelled, Some(count)),

@@ -141,6 +141,9 @@ async fn perform<D: Settable>(scene: &Scene<'_, D>, action: WorkAction) -> Strin
     }
     if !has_effect {
         let advice = admin.advice(action, &unit).await.unwrap().concat();
+        if advice.ends_with("It needs no further action") {
+            return "no effect".to_owned();
+        }
         let command =
             advice.split('`').nth(1).unwrap_or_else(|| panic!("{scene} {action}: {advice}"));
         let name = command.trim_start_matches("fence ").split(' ').next().unwrap();

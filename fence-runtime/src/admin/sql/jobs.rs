@@ -171,7 +171,8 @@ fn notable(tables: &Tables, clock: &Clock, filter: &Filter, limit: usize) -> Sel
                 AND w.kind IN ('once', 'occurrence', 'extra') AND {waits_until} IS NULL \
                 THEN 1 END), \
             MIN(CASE WHEN w.ordinal IS NOT NULL AND s.state = 'active' \
-                OR w.kind IN ('once', 'continuous') AND {is_delayed} THEN {retry_at} END), \
+                OR w.kind IN ('once', 'continuous') AND ({is_delayed} OR w.has_scheduler = 1) \
+                THEN {retry_at} END), \
             MAX(CASE WHEN {is_failure} THEN w.updated_at END), MIN({due_since}) \
          FROM {} WHERE {} AND {} GROUP BY w.lease_name, w.job",
         has_pause("w"),

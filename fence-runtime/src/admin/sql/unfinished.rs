@@ -137,7 +137,11 @@ impl Filter {
     /// The work that passes the filters and this test, to follow `FROM`.
     pub(super) fn rows_where(&self, tables: &Tables, clock: &Clock, is_selected: &str) -> String {
         let is_running = health::of_work(tables, clock).is_running;
-        let as_of = self.as_of.map(|time| format!(" AND w.updated_at <= {time}"));
+        // A scheduler tries failing work anyway, and each attempt changes its time.
+        let as_of = self.as_of.map(|time| match self.with_failing {
+            true => format!(" AND (w.updated_at <= {time} OR {})", self.is_failing(tables, clock)),
+            false => format!(" AND w.updated_at <= {time}"),
+        });
         let is_range =
             self.is_range.map(|it| if it { " AND w.units > 1" } else { " AND w.units <= 1" });
         format!(

@@ -85,6 +85,7 @@ fn preview(open: &[OpenWork], zone: &TimeZone) -> Vec<String> {
     if open.is_empty() {
         return vec![
             "No due or running work matches. It may be done, or in `fence unfinished`.".into(),
+            "For a due period that no replica has seen yet, give its LEASE.".into(),
             UNKNOWN.into(),
         ];
     }

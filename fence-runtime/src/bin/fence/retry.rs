@@ -55,7 +55,7 @@ pub(crate) async fn run(admin: &AnyAdmin, args: &RetryArgs, zone: &TimeZone) -> 
     if args.wait {
         awaited = Some(admin.failing_work(&retry.all).await?);
     }
-    let retried = retry.request(confirmed.summary.total).await?;
+    let retried = retry.request(&confirmed.summary).await?;
     let mut lines = vec![headline(&confirmed, &retried, named_key(args))];
     lines.extend(advice(&retried.obstacles).filter(|line| !confirmed.shown.contains(line)));
     if let Some(awaited) = awaited {
@@ -136,15 +136,21 @@ impl Retry<'_> {
         }
     }
 
-    async fn request(&self, total: u64) -> Result<Retried> {
-        let Selection { lease, reason, .. } = &self.args.work.selection;
+    async fn request(
+        &self,
+        &UnfinishedSummary { total, now, .. }: &UnfinishedSummary,
+    ) -> Result<Retried> {
+        let Selection { lease, reason, yes, .. } = &self.args.work.selection;
         if total == 0 {
             advise(self.admin, WorkAction::Retry, &self.all, lease.as_deref()).await;
             return Ok(Retried::default());
         }
         let reason = reason.as_deref().unwrap_or("");
         let mut progress = Progress::new("requesting", total);
-        Ok(self.admin.retry(&self.all, reason, |done| progress.set(done)).await?)
+        // Other work may have taken the place of some that the operator has confirmed.
+        let is_bulk = !yes && named_key(self.args).is_none();
+        let confirmed = if is_bulk { self.all.clone().as_of(now) } else { self.all.clone() };
+        Ok(self.admin.retry(&confirmed, reason, |done| progress.set(done)).await?)
     }
 
     async fn await_result(

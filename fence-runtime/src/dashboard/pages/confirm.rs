@@ -15,11 +15,16 @@ use crate::{
         UnfinishedSummary,
     },
     base::{error::Error, limits::LONGEST_NOTE},
-    dashboard::link::{Action, Link},
+    dashboard::{
+        command::unit_id,
+        link::{Action, Link},
+    },
 };
 
 /// How many units of work a cancellation names.
 const UNITS_NAMED: usize = 5;
+/// How many its form identifies. Of more, it cancels those that have not changed since.
+const UNITS_SUBMITTED: usize = 10_000;
 
 /// What the operator must know to decide.
 #[derive(Default)]
@@ -154,7 +159,12 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                     (count(open.len() as u64))
                     // One unit is cancelled whatever has happened to it since.
                     @if link.lease.is_none() || link.key.is_none() {
-                        (as_of(*now))
+                        @if open.len() <= UNITS_SUBMITTED {
+                            @let ids = Vec::from_iter(open.iter().map(unit_id)).join(".");
+                            input type="hidden" name="units" value=(ids);
+                        } @else {
+                            (as_of(*now))
+                        }
                         @for unit in open.iter().take(UNITS_NAMED) {
                             small { (name(&unit.work_key)) " on " (name(&unit.lease)) }
                         }
@@ -167,7 +177,8 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                 dt { "Unfinished" }
                 dd {
                     (count(work.total - work.failing))
-                    @if action == Action::Dismiss { (as_of(work.now)) }
+                    // One unit is retried whatever has happened to it since.
+                    @if action == Action::Dismiss || link.key.is_none() { (as_of(work.now)) }
                     input type="hidden" name="shown" value=(work.total - work.failing);
                 }
                 @if work.failing > 0 { dt { "Failing" } dd { (count(work.failing)) } }

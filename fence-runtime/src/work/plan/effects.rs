@@ -94,7 +94,10 @@ impl Unit<'_> {
     }
 
     pub(crate) fn command(self, action: WorkAction) -> String {
+        let is_closed = self.phase == Phase::Cancelled
+            || (action == Dismiss && matches!(self.phase, Phase::Dismissed(_)));
         match action {
+            Cancel | Dismiss if is_closed => "It needs no further action".into(),
             Trigger | Retry | Rerun => self.how_to_start(),
             Cancel | Dismiss | Retire | Pause | Revoke => self.how_to_stop(),
         }
@@ -162,7 +165,7 @@ impl Unit<'_> {
             Phase::Stopped | Phase::Refused if self.is_affected_by(Retire) => {
                 self.suggest("To stop reporting it", Retire)
             }
-            _ => self.suggest("To keep the job from starting", Pause),
+            _ => self.suggest("To keep every job on its lease from starting", Pause),
         }
     }
 

@@ -17,6 +17,8 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_second_pause_keeps_the_first_reason,
     one_invalid_tenant_does_not_retire_the_others,
     a_cancellation_names_its_work,
+    a_cancellation_takes_the_listed_work_whatever_it_has_done_since,
+    a_retry_takes_no_work_that_was_given_up_since,
     an_outage_before_the_action_changes_nothing,
 }
 
@@ -173,4 +175,43 @@ async fn an_outage_before_the_action_changes_nothing<D: TestDb>(db: D) {
         let page = post(&app, &format!("/?{action}"), "reason=audit").await;
         page.shows(503, &["Nothing changed", "audit"]).lacks("may or may not");
     }
+}
+
+/// The hidden fields of a page's form, as a browser submits them.
+async fn hidden_fields(app: &Router, url: &str) -> String {
+    let page = get(app, url).await;
+    let inputs = page.html.split("<input type=\"hidden\" ").skip(1);
+    let fields = inputs.map(|input| Vec::from_iter(input.split('"').take(4)));
+    Vec::from_iter(fields.map(|parts| format!("{}={}", parts[1], parts[3]))).join("&")
+}
+
+async fn a_cancellation_takes_the_listed_work_whatever_it_has_done_since<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    let payout =
+        |key| rows::work("a", &format!("{}, work_key='{key}', updated_at=4e15", rows::ONCE));
+    db.sql(payout("listed")).await;
+    let url = "/?job=bill&action=cancel";
+    let form = hidden_fields(&app, url).await;
+    db.sql(payout("new")).await;
+    post(&app, url, &form).await.shows(200, &["Cancelled 1 unit"]);
+    let cancelled = "SELECT max(work_key) FROM fenced_job_work WHERE cause = 'cancelled'";
+    assert_eq!(db.text(cancelled).await.unwrap(), "listed");
+}
+
+async fn a_retry_takes_no_work_that_was_given_up_since<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    add_overdue_job(&db, "a").await;
+    add_unfinished(&db, "a", 1, "failed: 503").await;
+    add_unfinished(&db, "a", 2, "failed: 503").await;
+    let url = "/?job=bill&action=retry";
+    let form = hidden_fields(&app, url).await;
+    // As if one was dismissed, and another has taken its place. Failing work needs no confirmation.
+    db.sql("UPDATE fenced_job_work SET updated_at = 4e15 WHERE work_key LIKE '1970-01-03%'").await;
+    let failing =
+        "required=1, attempts=1, owner_token='o', outcome='failed', backoff=1, retry_at=4e15";
+    db.sql(rows::work("a", &format!("{failing}, updated_at=4e15"))).await;
+    post(&app, url, &form).await.shows(200, &["A retry of 2 units"]);
+    let spared =
+        "SELECT count(*) FROM fenced_job_work WHERE request_id IS NULL AND cause IS NOT NULL";
+    assert_eq!(db.int(spared).await, 1);
 }

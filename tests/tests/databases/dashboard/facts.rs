@@ -23,6 +23,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     each_tile_counts_its_list,
     a_job_and_its_lease_show_each_others_pause,
     a_paused_job_has_no_next_run,
+    a_retry_that_is_due_is_its_jobs_next_run,
     the_oldest_run_of_a_page_shows_its_takeover,
     a_job_counts_overdue_leases_that_have_unfinished_work_too,
     a_lease_shows_that_its_failed_work_was_dismissed,
@@ -178,6 +179,14 @@ async fn a_lease_shows_that_its_failed_work_was_dismissed<D: TestDb>(db: D) {
     for page in ["/?search=", "/?lease=a"] {
         get(&app, page).await.shows(200, &["payout:7 was dismissed", "failed: 503"]);
     }
+}
+
+async fn a_retry_that_is_due_is_its_jobs_next_run<D: TestDb>(db: D) {
+    let (fence, _) = with_leases(&db, &["a"]).await;
+    let failed = "has_scheduler=1, attempts=1, owner_token='o', outcome='failed: 503'";
+    db.sql(rows::work("a", &format!("{}, {failed}", rows::ONCE))).await;
+    let job = fence.admin().jobs(&Selector::all().job("bill")).await.unwrap().jobs.remove(0);
+    assert!(job.next_run.is_some() && job.next_run == job.latest_failure.unwrap().next_run);
 }
 
 #[cfg(unix)]
