@@ -155,7 +155,10 @@ impl Lease {
     /// The differences that the working tree has on purpose.
     fn is_intended(&self, list: &str, field: &str, old: &Value, new: &Value) -> bool {
         let without_advice = new[field].as_str().and_then(|it| it.strip_suffix(LOG_ADVICE));
+        // The cause of a range now has its last key too.
+        let range_start = new[field].as_str().and_then(|it| it.split_once(" through "));
         match (list, field) {
+            ("work", "cause") if range_start.is_some_and(|(start, _)| old[field] == start) => true,
             (_, "cause") if without_advice.is_some_and(|cause| old[field] == cause) => true,
             ("unfinished", "row") | ("work", _) if self.was_hidden(&new["work_key"]) => true,
             ("unfinished", "cause" | "attempts" | "last_error" | "updated_at" | "obstacle") => {

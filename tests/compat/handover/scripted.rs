@@ -228,7 +228,7 @@ fn assert_new_replica_continues(world: &mut World, new: &mut Service, format: u8
         "once-failing payout 2".into(),
         "once-retried payout 3".into(),
         format!("rerun {} 1", march(22)),
-        format!("retried {} 1", march(19)),
+        format!("retried {} 3", march(19)),
     ];
     expected.retain(|line| format == 6 || !line.contains("retried"));
     assert_eq!(done, expected);
