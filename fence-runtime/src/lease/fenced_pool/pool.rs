@@ -14,7 +14,7 @@ use std::{
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use tokio::{
     sync::{oneshot, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -56,7 +56,7 @@ struct OpenPool<S: Source> {
     sessions: Arc<Sessions>,
     /// Passes the idle connections to the task that closes them. `None` once the pool is closed.
     closer: Mutex<Option<oneshot::Sender<Vec<Conn<S>>>>>,
-    /// That task drops the receiver when it ends.
+    /// That task drops the receiver when the run need no longer wait for it.
     task: watch::Sender<()>,
 }
 
@@ -88,8 +88,11 @@ impl<S: Source> OpenPool<S> {
         let (task, is_running) = watch::channel(());
         let maintained = maintain(source, handle.clone(), sessions.clone(), idle);
         tokio::spawn(async move {
-            maintained.await;
+            let pool = maintained.await;
             drop(is_running);
+            if let Some(pool) = pool {
+                close_late(pool).await;
+            }
         });
         (Self { handle, parent, sessions, closer: Mutex::new(Some(closer)), task }, pool)
     }
@@ -202,12 +205,13 @@ impl<S: Source> Drop for OpenPool<S> {
 }
 
 /// Updates the pool's connect options until the pool is closed, and then closes its connections.
+/// Returns the pool if that has not finished in time.
 async fn maintain<S: Source>(
     source: S,
     handle: Handle<S::Db>,
     sessions: Arc<Sessions>,
     mut idle: oneshot::Receiver<Vec<Conn<S>>>,
-) {
+) -> Option<Pool<S::Db>> {
     let idle = loop {
         if let Ok(idle) = timeout(UPDATE_INTERVAL, &mut idle).await {
             break idle.unwrap_or_default();
@@ -228,15 +232,24 @@ async fn maintain<S: Source>(
     let timer = sessions.shared.keeper.timer();
     let closed = async {
         join_all(idle.into_iter().map(close)).await;
-        let Some(pool) = pool else { return };
+        let Some(pool) = &pool else { return };
         // sqlx returns a connection in a task. One that was on its way becomes idle even now.
-        while is_in_use(&pool) {
+        while is_in_use(pool) {
             timer.sleep(RETURN_POLL_INTERVAL).await;
         }
         pool.close().await;
     };
-    // A connection that a task still holds closes when it is dropped, or by the next drain.
-    timer.timeout(DISCONNECT_TIMEOUT, closed).await;
+    let is_late = timer.timeout(DISCONNECT_TIMEOUT, closed).await.is_none();
+    pool.filter(|_| is_late)
+}
+
+/// A connection that a task still holds closes when it is dropped, or by the next drain. One that
+/// returns slowly, as after a dropped query, would stay open as long as any clone of the pool.
+async fn close_late<D: Database>(pool: Pool<D>) {
+    while is_in_use(&pool) {
+        sleep(UPDATE_INTERVAL).await;
+    }
+    let _ = timeout(DISCONNECT_TIMEOUT, pool.close()).await;
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -6,6 +6,7 @@ use super::*;
 
 conformance! { on postgres, mysql, mariadb:
     the_end_of_a_run_closes_every_session,
+    a_connection_that_returns_after_the_run_is_closed,
     a_held_transaction_does_not_keep_a_run_from_ending,
     the_pool_is_closed_when_complete_returns,
     a_rejected_session_reports_the_loss_and_fails_at_once,
@@ -51,6 +52,37 @@ async fn the_end_of_a_run_closes_every_session<D: PoolDb>(db: D) {
             eventually("the session is closed", async || !exists(&db, session).await).await;
         }
     }
+}
+
+/// sqlx checks whether the pool is closed only when a connection starts its way back.
+async fn a_connection_that_returns_after_the_run_is_closed<D: PoolDb>(db: D) {
+    let gates = std::sync::Arc::new(std::sync::Mutex::new(None::<[Gate; 2]>));
+    let hooked = gates.clone();
+    let options = PoolOptions::<D::Sqlx>::new().after_release(move |_, _| {
+        let armed = hooked.lock().unwrap().take();
+        Box::pin(async move {
+            if let Some([in_hook, ended]) = armed {
+                in_hook.open();
+                ended.reached().await;
+            }
+            Ok(true)
+        })
+    });
+    let fence = Service::with_pool(&db, options).await;
+    let a = fence.owner(LEASE).await.unwrap();
+    let kept = a.pool();
+    let mut returning = kept.acquire().await.unwrap();
+    let session = D::send(&mut returning, D::PID).await.unwrap().int();
+    let (in_hook, ended) = (Gate::new("after_release"), Gate::new("the end of the run"));
+    *gates.lock().unwrap() = Some([in_hook.clone(), ended.clone()]);
+    drop(returning);
+    in_hook.reached().await;
+
+    a.end().await.unwrap();
+    assert!(exists(&db, session).await);
+    ended.open();
+    eventually("the session is closed", async || !exists(&db, session).await).await;
+    assert!(kept.is_closed());
 }
 
 async fn a_held_transaction_does_not_keep_a_run_from_ending<D: PoolDb>(db: D) {
