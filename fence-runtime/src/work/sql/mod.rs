@@ -34,6 +34,8 @@ fn fragments() -> Fragments {
         ("{other_jobs}", snapshots::OTHER_JOBS),
         ("{job_tables}", snapshots::JOB_TABLES),
         ("{is_planned_work}", snapshots::IS_PLANNED_WORK),
+        ("{advanced_columns}", schedules::ADVANCED_COLUMNS),
+        ("{is_planned_row}", schedules::IS_PLANNED_ROW),
         ("{if_saved}", schedules::IF_SAVED),
         ("{if_held}", transitions::IF_HELD),
         ("{if_live}", transitions::IF_LIVE),

@@ -24,25 +24,30 @@ pub(super) const IF_SAVED: &str = "
         WHERE s.lease_name = $lease AND s.schedule_id = $saved_id AND s.version = $new_version)
     END";
 
+/// `{advanced_columns}`: all that a run on time changes.
+pub(super) const ADVANCED_COLUMNS: &str = "
+    version = $new_version, updated_at = {now}, assigned_until = $assigned_until,
+    last_key = $last_key, ordinal = $ordinal, next_due_at = $next_due_at,
+    succeeded_at = $succeeded_at, on_track_at = $on_track_at, overdue_at = $overdue_at";
+
+/// `{is_planned_row}`: the schedule row, unless the plan is outdated. A plan that starts an attempt
+/// also needs `$owner` to have the lease, and its work not to be done.
+pub(super) const IS_PLANNED_ROW: &str = "
+    lease_name = CASE WHEN $owner IS NULL THEN $lease ELSE {if_held} END
+    AND schedule_id = $saved_id AND version = $version AND {is_not_done}";
+
 statements! {
     with super::fragments;
 
     REGISTER = "
         INSERT{ignore} INTO {schedules} ({schedule_columns}) VALUES ({schedule_values}){or_skip}";
 
-    /// Stores a plan unless it is outdated. One that starts an attempt also needs `$owner` to have
-    /// the lease, and its work not to be done. A run on time changes no other column.
-    pub(crate) ADVANCE = "
-        UPDATE {schedules} SET version = $new_version, updated_at = {now},
-            assigned_until = $assigned_until, last_key = $last_key, ordinal = $ordinal,
-            next_due_at = $next_due_at, succeeded_at = $succeeded_at, on_track_at = $on_track_at,
-            overdue_at = $overdue_at
-        WHERE lease_name = CASE WHEN $owner IS NULL THEN $lease ELSE {if_held} END
-            AND schedule_id = $saved_id AND version = $version AND {is_not_done}";
+    pub(crate) ADVANCE = "UPDATE {schedules} SET {advanced_columns} WHERE {is_planned_row}";
 
-    /// Follows `ADVANCE` after an edit, a rename, or a change of state.
+    /// Replaces `ADVANCE` for a first period, and after an edit, a rename, or a change of state.
     REVISE = "
-        UPDATE {schedules} SET job = $job, state = $state, state_since = $state_since,
+        UPDATE {schedules} SET {advanced_columns},
+            job = $job, state = $state, state_since = $state_since,
             error = $error, delay = $delay, schedule = $schedule, required = $required,
             allows_extra_runs = $allows_extra_runs, catch_up = $catch_up,
             max_attempts = $max_attempts, starts_at = $starts_at,
@@ -51,7 +56,7 @@ statements! {
             early_from = $early_from, skipped_key = $skipped_key, registered_at = $registered_at,
             due_after = $due_after, retired_at = $retired_at, retired_name = $retired_name,
             resumed_at = $resumed_at, edited_at = $edited_at, newer_schedule = $newer_schedule
-        WHERE lease_name = $lease AND schedule_id = $saved_id AND version = $new_version";
+        WHERE {is_planned_row}";
 
     /// For a success that `ADVANCE` cannot learn of from the completion record of `last_key`, or
     /// that ends being overdue. A delayed job is on track for the periods whose delay has passed.
@@ -167,9 +172,10 @@ fn schedule(change: &ScheduleChange, base: &Values) -> List {
     let values = base.and(&row.values());
     let mut list = match read {
         None => List::of(&[REGISTER], &values.with_new_version()),
-        Some(read) => List::of(&[ADVANCE], &values)
-            .and_if(change.is_revision(), &[REVISE], &values)
-            .and_if(read.job != row.job, &[RENAME_WORK], &values),
+        Some(read) => {
+            let store = if change.is_revision() { REVISE } else { ADVANCE };
+            List::of(&[store], &values).and_if(read.job != row.job, &[RENAME_WORK], &values)
+        }
     };
     list = list.then(delays::store(change, base));
     if let Some((from, to)) = reopened {
@@ -226,7 +232,7 @@ pub(crate) async fn save(
         Err(sqlx::Error::Database(error)) if error.is_unique_violation() => return Ok(is_saved),
         response => response?,
     };
-    let mut schedules = response.of(&[REGISTER, ADVANCE]);
+    let mut schedules = response.of(&[REGISTER, ADVANCE, REVISE]);
     let mut work = response.of(transitions::WITHOUT_LEASE);
     for at in order {
         let changes = &unsaved[at].changes;
