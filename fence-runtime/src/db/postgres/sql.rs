@@ -2,7 +2,10 @@
 //! the first use of a statement on a connection.
 
 use async_trait::async_trait;
-use std::{fmt::Write, time::Duration};
+use std::{
+    fmt::{NumBuffer, Write},
+    time::Duration,
+};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use sqlx::{AssertSqlSafe, Connection, Executor};
@@ -239,6 +242,7 @@ async fn bind_and_send(
 
 async fn send_once(link: &mut TypedLink<'_, Pg>, list: &List) -> (Response, sqlx::Result<()>) {
     let (mut response, mut message, mut new) = (Response::new(), String::new(), Vec::new());
+    let mut execute = String::new();
     for item in &list.items {
         match (item, &mut link.session.prepared) {
             (Item::Text(sql), _) => response.append(&mut message, "", sql),
@@ -251,7 +255,8 @@ async fn send_once(link: &mut TypedLink<'_, Pg>, list: &List) -> (Response, sqlx
                     new.push((response.names.len(), it.name));
                     response.append(&mut message, "", &prepare(&template, values));
                 }
-                let execute = call("EXECUTE", &template, |name| argument(&values[name]));
+                execute.clear();
+                push_call(&mut execute, "EXECUTE", &template, values, push_argument);
                 response.append(&mut message, it.name, &execute);
             }
         }
@@ -265,43 +270,67 @@ async fn send_once(link: &mut TypedLink<'_, Pg>, list: &List) -> (Response, sqlx
 }
 
 /// Without a type, so that the server reads it as the parameter's type and need not convert it.
-fn argument(value: &Value) -> String {
+fn push_argument(sql: &mut String, value: &Value) {
     match value {
-        Value::Int(Some(number)) => format!("'{number}'"),
-        Value::Int(None) | Value::Key(None) | Value::Note(None) => "NULL".to_owned(),
-        text => Pg.literal(text),
+        Value::Int(Some(number)) => {
+            sql.extend(["'", number.format_into(&mut NumBuffer::new()), "'"])
+        }
+        Value::Int(None) | Value::Key(None) | Value::Note(None) => sql.push_str("NULL"),
+        Value::Key(Some(key)) => push_text(sql, key),
+        other => sql.push_str(&Pg.literal(other)),
     }
 }
 
 fn prepare(template: &Template, values: &Values) -> String {
-    let kind = |name: &str| if let Value::Int(_) = values[name] { "bigint" } else { "text" };
+    let mut sql = String::new();
+    push_call(&mut sql, "PREPARE", template, values, |sql, value| {
+        sql.push_str(if let Value::Int(_) = value { "bigint" } else { "text" });
+    });
     let number = |name: &str| template.distinct.iter().take_while(|it| *it != name).count() + 1;
-    let sql = template.fill(|name| format!("${}", number(name)));
-    call("PREPARE", template, |name| kind(name).to_owned()) + " AS " + &sql
+    sql + " AS " + &template.fill(|name| format!("${}", number(name)))
 }
 
-fn call(verb: &str, template: &Template, each: impl Fn(&str) -> String) -> String {
-    let arguments: Vec<String> = template.distinct.iter().map(|name| each(name)).collect();
-    match arguments.is_empty() {
-        true => format!("{verb} {}", template.name),
-        false => format!("{verb} {}({})", template.name, arguments.join(", ")),
+/// `VERB name(…)`, with what `push` writes for each parameter.
+fn push_call(
+    sql: &mut String,
+    verb: &str,
+    template: &Template,
+    values: &Values,
+    push: impl Fn(&mut String, &Value),
+) {
+    sql.extend([verb, " ", &template.name]);
+    for (at, name) in template.distinct.iter().enumerate() {
+        sql.push_str(if at == 0 { "(" } else { ", " });
+        push(sql, &values[name]);
     }
+    if !template.distinct.is_empty() {
+        sql.push(')');
+    }
+}
+
+pub(super) fn text(value: &str) -> String {
+    let mut literal = String::new();
+    push_text(&mut literal, value);
+    literal
 }
 
 /// A hex escape is a byte in the database's encoding, so it serves only for ASCII.
-pub(super) fn text(value: &str) -> String {
+fn push_text(sql: &mut String, value: &str) {
     if value.chars().all(is_plain) {
-        return ["'", value, "'"].concat();
+        return sql.extend(["'", value, "'"]);
     }
     if !value.is_ascii() {
-        return format!("convert_from(decode('{}','hex'),'UTF8') COLLATE \"C\"", hex(value));
+        return sql.extend([
+            "convert_from(decode('",
+            &hex(value),
+            "','hex'),'UTF8') COLLATE \"C\"",
+        ]);
     }
-    let mut literal = String::from("E'");
+    sql.push_str("E'");
     for c in value.chars() {
-        let _ =
-            if is_plain(c) { literal.write_char(c) } else { write!(literal, "\\x{:02x}", c as u8) };
+        let _ = if is_plain(c) { sql.write_char(c) } else { write!(sql, "\\x{:02x}", c as u8) };
     }
-    literal + "'"
+    sql.push('\'');
 }
 
 fn hides_rows(table: &str) -> String {
