@@ -24,3 +24,4 @@ jobs:
       - run: cargo install --locked cargo-audit
       - run: cargo audit
       - run: cargo audit --file tests/old_driver/Cargo.lock
+      - run: cargo audit --file tests/burst/Cargo.lock
