@@ -56,6 +56,19 @@ fn look_up(dialect: Dialect, table: String, alias: &str, columns: &str, conditio
     format!(" LEFT JOIN LATERAL ({row}) {alias} ON true")
 }
 
+/// An inner join that searches `table` for each row on its left.
+///
+/// Keys that are newer than the statistics make a planner expect one row in the table. It would
+/// start there, and read the whole left side for each row that it finds.
+fn search(dialect: Dialect, table: String, alias: &str, columns: &str, condition: &str) -> String {
+    if dialect.syntax() != Syntax::Postgres {
+        // SQLite does not reorder this kind of join.
+        return format!(" CROSS JOIN {table} {alias} ON {condition}");
+    }
+    let rows = format!("SELECT {columns} FROM {table} {alias} WHERE {condition} OFFSET 0");
+    format!(" CROSS JOIN LATERAL ({rows}) {alias}")
+}
+
 fn join(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
 }

@@ -6,7 +6,7 @@ use self::KeyState::{Done, Failed, Running, Unfinished, Waiting};
 use super::{
     Row, Select, Tables, delays,
     health::{self, Clock, Work, is_shown},
-    join,
+    join, search,
     unfinished::Filter,
 };
 use crate::{base::model::status_names::HistoryOutcome, work::sql::transitions};
@@ -91,6 +91,8 @@ pub(crate) fn keys(
     let (schedules, first) = (tables.schedules(), tables.dialect.key(first));
     let [done, running, failed, unfinished, waiting] =
         [Done, Running, Failed, Unfinished, Waiting].map(|it| it as u8);
+    let is_recent =
+        format!("d.lease_name = j.lease_name AND d.work_key >= {first} AND d.work_key < ':'");
     // The limit keeps the subquery from running once for each record.
     let completed = format!(
         "SELECT d.work_key AS first_key, d.work_key AS last_key, j.shared AS schedule, \
@@ -98,12 +100,11 @@ pub(crate) fn keys(
          FROM (SELECT s.lease_name AS lease_name, CASE WHEN EXISTS (SELECT 1 FROM {schedules} o \
                 WHERE o.lease_name = s.lease_name AND o.schedule_id <> s.schedule_id) \
                 THEN s.schedule END AS shared \
-            FROM {schedules} s WHERE {} LIMIT {}) j \
-         JOIN {} d ON d.lease_name = j.lease_name AND d.work_key >= {first} AND d.work_key < ':' \
+            FROM {schedules} s WHERE {} LIMIT {}) j{} \
          WHERE d.work_key LIKE '____-__-__T%' GROUP BY d.work_key, j.shared",
         filter.scope(tables, clock, "s"),
         i32::MAX,
-        tables.done()
+        search(tables.dialect, tables.done(), "d", "d.work_key", &is_recent)
     );
     let Work { is_running, is_listed, .. } = health::of_work(tables, clock);
     let is_postponed = transitions::is_postponed("w.");

@@ -43,6 +43,7 @@ const REPORTS: [Report; 7] = {
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     reports_grow_linearly_with_an_incident,
+    periods_that_are_newer_than_the_statistics_are_not_quadratic,
     a_report_reads_finished_leases_at_most_once,
     a_counted_page_equals_a_plain_one,
 }
@@ -58,6 +59,25 @@ async fn reports_grow_linearly_with_an_incident<D: Counted>(db: D) {
         }
     }
     assert!(faults.is_empty(), "{faults:?}");
+}
+
+/// The planner expects no completion record with such a key.
+async fn periods_that_are_newer_than_the_statistics_are_not_quadratic<D: Counted>(db: D) {
+    // With a thousand, the table has so few pages that PostgreSQL prefers to scan it.
+    let tenants = 3000;
+    Incident { tenants, periods: 1, orders: 1 }.store(&db).await;
+    db.sql(
+        "INSERT INTO fenced_job_done (lease_name, work_key, fence_token, done_at)
+         SELECT w.lease_name, work_key, 1, ended_at FROM fenced_job_work w
+         JOIN fenced_job_leases l ON l.lease_name = w.lease_name;
+         DELETE FROM fenced_job_work",
+    )
+    .await;
+    let (pool, counter) = db.counting_pool().await;
+    let admin = Admin::builder(pool).build().await.unwrap();
+    assert_eq!(admin.recent_periods("bill").await.unwrap().periods[0].done, tenants);
+    let count = db.take_count(&counter).await;
+    assert!(count < tenants * 500, "{count}");
 }
 
 async fn a_report_reads_finished_leases_at_most_once<D: Counted>(db: D) {
