@@ -246,7 +246,8 @@ async fn maintain<S: Source>(
 /// A connection that a task still holds closes when it is dropped, or by the next drain. One that
 /// returns slowly, as after a dropped query, would stay open as long as any clone of the pool.
 async fn close_late<D: Database>(pool: Pool<D>) {
-    while is_in_use(&pool) {
+    // The job's own `close` can reset the size while a connection is out, which then wraps it.
+    while is_in_use(&pool) && pool.size() <= pool.options().get_max_connections() {
         sleep(UPDATE_INTERVAL).await;
     }
     let _ = timeout(DISCONNECT_TIMEOUT, pool.close()).await;
