@@ -3,7 +3,7 @@
 
 use std::{env, net::TcpListener, process::Stdio, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use tokio::{
     process::{Child, Command},
@@ -17,7 +17,7 @@ pub struct Server {
     /// Without a database.
     url: String,
     /// The container ends when its standard input closes, however this process ends.
-    _container: Child,
+    container: Child,
 }
 
 impl Server {
@@ -39,13 +39,15 @@ impl Server {
             .spawn()
             .context("this benchmark needs Docker")?;
         let url = format!("postgres://postgres:{password}@127.0.0.1:{port}");
-        let server = Self { url, _container: container };
+        let mut server = Self { url, container };
         let started = async {
             while server.connect().await.is_err() {
+                ensure!(server.container.try_wait()?.is_none(), "the container has ended");
                 sleep(Duration::from_millis(200)).await;
             }
+            Ok(())
         };
-        timeout(START_TIMEOUT, started).await.context("PostgreSQL has not started")?;
+        timeout(START_TIMEOUT, started).await.context("PostgreSQL has not started")??;
         Ok(server)
     }
 

@@ -13,7 +13,7 @@ use tokio::{sync::Semaphore, time::timeout};
 pub const JOBS: u32 = 5000;
 /// How many jobs run at a time.
 pub const AT_ONCE: usize = 8;
-/// fence has one for each running job, and four for its own queries.
+/// As many as fence has for its running jobs and its lease queries.
 const CONNECTIONS: u32 = AT_ONCE as u32 + 4;
 const BURST_TIMEOUT: Duration = Duration::from_secs(120);
 
