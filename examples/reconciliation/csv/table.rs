@@ -1,6 +1,6 @@
 //! Finds the table in a file: encoding, delimiter, header and rows.
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use super::{amount, excerpt};
 
@@ -60,19 +60,13 @@ pub(super) fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Row>> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. Other encodings cannot be told apart.
 fn decode(bytes: &[u8]) -> anyhow::Result<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes[2..].as_chunks();
-        let text = String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit)));
-        text.ok().filter(|_| rest.is_empty()).context("is not valid UTF-16. Save it as UTF-8")
-    };
-    match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
-            let line = bytes[..error.valid_up_to()].split(|&byte| byte == b'\n').count();
-            anyhow!("line {line}: the text is not UTF-8. Save the file as CSV in UTF-8")
-        }),
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    if has_errors {
+        let is_valid = |line: &&str| !line.contains(char::REPLACEMENT_CHARACTER);
+        let line = text.lines().take_while(is_valid).count() + 1;
+        bail!("line {line}: the text is not valid {}. Save it as CSV in UTF-8", encoding.name());
     }
+    Ok(text.into_owned())
 }
 
 /// The delimiter, line and fields of the first row that names the most columns.
