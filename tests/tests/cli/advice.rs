@@ -47,6 +47,17 @@ async fn postponed_work_has_a_command_that_wakes_it<D: TestDb>(db: D) {
         .has(&["Nothing changed", "`fence pause payout -m REASON`"]);
 }
 
+#[tokio::test]
+async fn running_work_needs_a_revocation_only_if_it_hangs() {
+    let db = fence_tests::servers::sqlite().await;
+    let service = db.fence().await;
+    let payout = job("payout", |_| Box::pin(std::future::pending::<anyhow::Result<()>>()));
+    let work = Work::once("pay").name("pay_out").max_attempts(3);
+    let _run = service.start(payout.ttl(HOUR).work(work)).await.unwrap();
+    let advice = "is running. If it hangs, use `fence revoke payout -m REASON`";
+    fence(db.url(), "retry --job pay_out -y -m why", 0).has(&["Nothing changed", advice]);
+}
+
 async fn jobs_shows_the_latest_failure<D: TestDb>(db: D) {
     let service = db.fence().await;
     let url = &db.url();

@@ -47,7 +47,8 @@ impl Progress {
         self.bar.tick();
         if self.bar.is_hidden() && self.logged.elapsed() >= LOG_INTERVAL {
             self.logged = Instant::now();
-            log(&format!("{}: {done} of {}", self.bar.message(), self.bar.length().unwrap_or(0)));
+            let total = self.bar.length().unwrap_or(0);
+            log(&format!("{}: {done} of {total} done", self.bar.message()));
         }
     }
 

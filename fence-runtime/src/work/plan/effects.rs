@@ -127,7 +127,7 @@ impl Unit<'_> {
             format!("To start it, use {rerun}")
         };
         match self.phase {
-            Phase::Running => self.suggest("To restart it", Revoke),
+            Phase::Running => self.suggest("If it hangs", Revoke),
             _ if *kind == WorkKind::Conflict => {
                 "Another job has used its key, so only `fence dismiss` closes it. If that job has \
                  completed the key, `fence rerun` runs the period: give it `--job`, and the key up \
