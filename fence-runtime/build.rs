@@ -3,6 +3,9 @@
 
 use std::{env, fs, io, path::Path};
 
+/// How the label of a link to the folder `examples` starts.
+const EXAMPLE: &str = "`examples/";
+
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=docs");
     let out_dir = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");
@@ -28,11 +31,25 @@ fn for_rustdoc(line: &str, folder: &str) -> String {
         return format!("#{heading}");
     }
     match line.strip_prefix('[').and_then(|rest| rest.split_once("]: ")) {
+        Some((label, _)) if label.starts_with(EXAMPLE) && !label.contains(']') => String::new(),
         Some((label, file)) if !label.contains(']') => {
             format!("[{label}]: {}", item_path(label, file, folder))
         }
-        _ => line.to_owned(),
+        _ => without_example_links(line),
     }
+}
+
+/// The examples are not in the package, so a link to one becomes its path.
+fn without_example_links(line: &str) -> String {
+    let mut parts = line.split('[');
+    let start = parts.next().unwrap_or_default().to_owned();
+    parts.fold(start, |text, part| {
+        if part.starts_with(EXAMPLE) {
+            text + &part.replacen(']', "", 1)
+        } else {
+            text + "[" + part
+        }
+    })
 }
 
 /// The label of a link is the name of a manual page, or the path of an item.

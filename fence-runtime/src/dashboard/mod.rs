@@ -62,8 +62,8 @@ impl Dashboard {
     }
 
     /// Returns a router with the single route `/metrics`:
-    /// [gauges](crate::manual::reference#metrics) for Prometheus, which it reads from the database.
-    /// They show job names, but no lease or error.
+    /// [gauges](crate::manual::monitoring#metrics) for Prometheus, which it reads from the
+    /// database. They show job names, but no lease or error.
     pub fn metrics_router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         Router::new().route("/metrics", get(metrics::show)).with_state(self.clone())
     }

@@ -3,7 +3,8 @@
 use super::{Conn, Tables};
 use crate::base::error::{Error, ErrorKind};
 
-/// The format of the tables that this release creates. See [Upgrading](crate::manual::upgrading).
+/// The format of the tables that this release creates. See
+/// [Older releases](crate::migrate#older-releases).
 pub const FORMAT: u64 = 10;
 /// Precedes the number in the schema's note. Formats 1 and 2 have no note.
 const NOTE: &str = "fence: oldest compatible format ";

@@ -132,9 +132,9 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
-    /// The [isolation level](crate::manual::transactions#isolation-levels) of all fenced
-    /// transactions, steps and batches whose [`TxOptions`](crate::TxOptions) set none. Pass the
-    /// level that your SQL was written for, such as `RepeatableRead` on a stock MySQL.
+    /// The [isolation level](crate::Isolation) of all fenced transactions, steps and batches whose
+    /// [`TxOptions`](crate::TxOptions) set none. Pass the level that your SQL was written for, such
+    /// as `RepeatableRead` on a stock MySQL.
     ///
     /// Default: READ COMMITTED. If the pool's default is stricter, [`build`](Self::build) fails
     /// without this call. SQLite is always serializable.
@@ -186,8 +186,9 @@ impl<DB: Backend> FenceBuilder<DB> {
         startup::protection_sql(self.checked_pool()?, &self.config).await
     }
 
-    /// Creates or [upgrades](crate::manual::upgrading) the tables in `build`. If they are current,
-    /// this needs no privilege to change the schema. Without it, `build` only verifies them.
+    /// Creates or [upgrades](crate::migrate#older-releases) the tables in `build`. If they are
+    /// current, this needs no privilege to change the schema. Without it, `build` only verifies
+    /// them.
     ///
     /// Needs the feature `migrate`.
     #[cfg(feature = "migrate")]

@@ -35,7 +35,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     }
 
     /// Returns one SQL statement that fences a session of
-    /// [another driver's pool](crate::manual::other_drivers#pools-with-a-hook) for this run. The
+    /// [another driver's pool](crate::manual::other_drivers#more-drivers) for this run. The
     /// job needs the option `fenced_pool = true`.
     ///
     /// Run it on each new session, outside a transaction. It fails once the lease is lost, and the

@@ -90,7 +90,7 @@ pub struct Contended {
     pub fence_token: i64,
     /// The time until the lease expires, by the database's clock. Zero if it has expired but the
     /// holder still has a fenced transaction open, or another run is taking over, or on MariaDB
-    /// [a neighboring lease](crate::manual::transactions#isolation-levels) is in the way.
+    /// [a neighboring lease](crate::Isolation) is in the way.
     pub remaining: Duration,
     /// Describes the transaction of that neighbor.
     pub(crate) gap_lock: Option<Box<str>>,

@@ -100,22 +100,6 @@ fn a_feature_for_sqlx_08_compiles_only_its_own_driver() {
 }
 
 #[test]
-fn the_old_driver_recipe_is_that_of_the_manual() {
-    let page = include_str!("../../../fence-runtime/docs/other_drivers.md");
-    let (_, page) = page.split_once("## Transactions on MySQL").unwrap();
-    let blocks = |language| {
-        let blocks = page.split("```").filter_map(|block| block.strip_prefix(language));
-        Vec::from_iter(blocks).concat()
-    };
-    let (_, code) = include_str!("../../old_driver/src/lib.rs").split_once("mod tests;\n").unwrap();
-    assert_eq!(blocks("rust,ignore"), code);
-
-    let manifest = include_str!("../../old_driver/Cargo.toml").replace("../../", "../fence/");
-    let dependencies = manifest.split("\n\n").find(|table| table.starts_with("[dependencies]"));
-    assert_eq!(Some(blocks("toml").trim()), dependencies);
-}
-
-#[test]
 fn the_errors_of_a_job_on_the_old_driver_lead_to_the_recipe() {
     let printed = String::from_utf8(cargo_test(&["--test", "first_draft"], "").stderr).unwrap();
     let errors = Vec::from_iter(printed.split("error[").skip(1));

@@ -1,33 +1,21 @@
-//! Every example that writes rows is run by a test.
+//! Every example that writes rows, or that rustdoc skips, is run by a test.
 //!
-//! A test has a copy of each Rust item that writes. If no test calls it, the lint `dead_code`
-//! reports the copy. Tests read SQL from the page itself.
+//! A test includes the example from its page or its file. If no test calls it, the lint `dead_code`
+//! reports that. Tests read SQL from the page itself.
 
 use std::path::{Path, PathBuf};
 
+use fence_tests_pages::EXAMPLES;
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag, TagEnd};
 
 use super::{SOURCES, files, links::all_pages, read, root};
 
-/// The files and folders with the tested copies.
-const COPIES: [&str; 6] = [
-    "tests/tests/scenarios/recipes/pages/shown",
-    "tests/tests/simulation/documented",
-    "tests/tests/databases/tx/maintenance/recipe.rs",
-    "tests/drivers/tests/sealed/documented.rs",
-    "tests/drivers/tests/attached/shown",
-    "tests/old_driver/src/lib.rs",
-];
-
-/// It is written for SQLite. The manual shows it for PostgreSQL, where `recipes` runs it too.
-const BACKFILL: &str = "examples/backfill/job.rs";
-
 /// Each page with SQL that writes, the number of those blocks, and the test that reads the page.
 const SQL: [(&str, usize, &str); 7] = [
-    ("docs/guarantee.md", 5, "layout/manual.rs"),
+    ("docs/guarantee.md", 2, "layout/manual.rs"),
+    ("docs/incidents.md", 1, "databases/protect/backfill.rs"),
     ("docs/schedules.md", 1, "simulation/documented.rs"),
-    ("docs/side_effects.md", 1, "scenarios/recipes/pages/calls.rs"),
-    ("docs/unfenced_writes.md", 1, "databases/protect/backfill.rs"),
+    ("docs/side_effects.md", 1, "scenarios/recipes/delivery.rs"),
     ("migrations/moving.md", 2, "databases/schema/upgrade/copies.rs"),
     ("migrations/tables.md", 1, "scenarios/recipes/pages/operator.rs"),
     ("migrations/upgrading.md", 1, "databases/protect/obsolete.rs"),
@@ -83,49 +71,43 @@ fn writing_blocks(file: &Path, languages: &[&str]) -> Vec<String> {
     blocks
 }
 
-/// Splits code at each empty line that is not followed by an indented one.
-fn items(code: &str) -> Vec<String> {
-    let mut items = Vec::<String>::new();
-    for paragraph in code.split("\n\n") {
-        match items.last_mut() {
-            Some(item) if paragraph.starts_with(' ') => item.extend(["\n\n", paragraph]),
-            _ => items.push(paragraph.to_owned()),
-        }
-    }
-    items
-}
-
-/// The code without its visibility, white space and commas, which formatting changes.
-fn normalized(code: &str) -> String {
-    code.replace("pub(crate) ", "").replace("pub ", "").replace([' ', '\n', ','], "")
-}
-
 fn documents() -> Vec<PathBuf> {
     let sources = SOURCES.map(|it| files(&root().join(it)));
     [all_pages(), sources.concat()].concat()
 }
 
-#[test]
-fn a_test_has_each_rust_example_that_writes() {
-    let copies = COPIES.iter().flat_map(|path| files(&root().join(path)));
-    let mut tested = String::from_iter(copies.map(|file| read(&file)));
-    tested += &read(&root().join(BACKFILL)).replace("Sqlite", "Postgres");
-    let tested = normalized(&tested);
+fn test_sources() -> String {
+    let mut sources = files(&root().join("tests"));
+    sources.retain(|file| file.extension().is_some_and(|extension| extension == "rs"));
+    sources.retain(|file| !file.starts_with(root().join("tests/pages")));
+    String::from_iter(sources.iter().map(|file| read(file)))
+}
 
-    let mut untested = Vec::new();
+#[test]
+fn a_test_includes_each_rust_example_that_writes_or_is_ignored() {
+    let tests = test_sources();
+    for example in EXAMPLES.iter().filter(|example| example.is_ignored || writes(example.code)) {
+        let include = format!("include_example!({:?})", example.name);
+        assert!(tests.contains(&include), "run this example in a test: {include}");
+    }
     for file in documents() {
-        let blocks = writing_blocks(&file, &["rust", "", "no_run", "ignore"]);
-        for item in blocks.iter().flat_map(|block| items(block)) {
-            // The job's options, its reads and the tutorial's fence decide what it writes.
-            let parts = ["#[fenced_job", "SELECT", "fn build_fence"];
-            let matters = writes(&item) || parts.iter().any(|part| item.contains(part));
-            if matters && !tested.contains(&normalized(&item)) {
-                untested.push(format!("{}:\n{item}", file.display()));
-            }
+        for block in writing_blocks(&file, &["rust", "", "no_run", "ignore"]) {
+            let can_be_included = EXAMPLES.iter().any(|example| example.code.contains(&block));
+            assert!(can_be_included, "move this from {} to a page:\n{block}", file.display());
         }
     }
-    let untested = untested.join("\n\n");
-    assert!(untested.is_empty(), "copy this to {}, and run it in a test:\n{untested}", COPIES[0]);
+}
+
+#[test]
+fn a_test_includes_each_recipe() {
+    let tests = test_sources();
+    for folder in ["examples/drivers", "examples/recipes"] {
+        for file in files(&root().join(folder)) {
+            let name = file.file_name().unwrap().to_str().unwrap();
+            let is_code = file.extension().is_some_and(|it| it == "rs" || it == "sql");
+            assert!(!is_code || tests.contains(&format!("{folder}/{name}\")")), "test {name}");
+        }
+    }
 }
 
 #[test]

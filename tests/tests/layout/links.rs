@@ -92,6 +92,9 @@ fn every_link_of_the_manual_has_the_same_target_in_rustdoc() {
 fn names_the_target(label: &str, target: &str, api_pages: &[PathBuf]) -> bool {
     let (item, label_anchor) = label.split_once('#').unwrap_or((label, ""));
     let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+    if let Some(example) = label.strip_prefix("`examples/") {
+        return file.ends_with(&format!("/examples/{}", example.trim_end_matches('`')));
+    }
     if file.contains("migrations/") {
         return item == "migrate";
     }
@@ -108,10 +111,11 @@ fn names_the_target(label: &str, target: &str, api_pages: &[PathBuf]) -> bool {
 }
 
 #[test]
-fn the_manual_links_to_no_rust_file() {
+fn the_manual_links_to_no_rust_file_but_examples() {
     for page in pages_in("docs") {
         for (target, _) in links(&read(&page)) {
-            assert!(!target.ends_with(".rs"), "{}: give {target} a page", page.display());
+            let is_source = target.ends_with(".rs") && !target.contains("/examples/");
+            assert!(!is_source, "{}: give {target} a page", page.display());
         }
     }
 }

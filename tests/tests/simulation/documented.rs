@@ -9,15 +9,13 @@ use crate::{clock::Settable, service::Service};
 
 mod calendar;
 mod daily_closing;
-#[rustfmt::skip]
-mod schedules;
+#[allow(dead_code, reason = "the test `recipes` runs the list of tenants")]
+mod schedules {
+    fence_tests_pages::include_example!("schedules#a-job-for-each-tenant");
 
-#[test]
-fn the_jobs_are_those_of_the_manual() {
-    let page = include_str!("../../../fence-runtime/docs/schedules.md");
-    let source = include_str!("documented/schedules.rs");
-    let jobs = source[source.find("#[fenced_job").unwrap()..].replace("pub async", "async");
-    assert!(page.contains(&jobs), "{jobs}");
+    pub fn job(tenant: i64, zone: String) -> impl fence_runtime::FencedJob<Db = Postgres> {
+        bill(tenant, zone)
+    }
 }
 
 #[test]
@@ -107,7 +105,7 @@ async fn postgres_the_manual_bills_each_period_once() {
                  UNIQUE (tenant, since))";
     service.db.sql(table).await;
 
-    let bill = || schedules::bill(7, "UTC".into());
+    let bill = || schedules::job(7, "UTC".into());
     live(&service, bill, Work::cron("0 0 28 * *", "UTC"), 15 * 24).await;
     let lease = "tenant:7:billing".parse().unwrap();
     service.admin.rerun(&lease, None, "2027-04", "why").await.unwrap();

@@ -89,7 +89,8 @@ async fn runs_are_counted_by_job_and_outcome() {
     assert!(!page.contains("tenant:"), "{page}");
     let emitted = page.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next());
     let emitted = BTreeSet::from_iter(emitted);
-    assert_eq!(emitted, replica_metrics(MANUAL));
+    let listed = MANUAL.split("\n## ").find(|section| section.starts_with("Metrics")).unwrap();
+    assert_eq!(emitted, replica_metrics(listed));
     assert!(replica_metrics(RULES).is_subset(&emitted));
 }
 

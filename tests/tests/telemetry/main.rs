@@ -22,7 +22,7 @@ use std::{
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tracing_subscriber::prelude::*;
 
-const MANUAL: &str = include_str!("../../../fence-runtime/docs/reference.md");
+const MANUAL: &str = include_str!("../../../fence-runtime/docs/monitoring.md");
 const RULES: &str = include_str!("../../../examples/alerts.yml");
 
 /// The first call installs the recorder.

@@ -19,7 +19,7 @@ pub(crate) struct Conflict {
 
 /// The reports `a` and `b` of each conflict, and the name row `c` of `a`. It follows `FROM`.
 ///
-/// The times for which the two have been live overlap by more than the grace period.
+/// The times for which the two have been live overlap by more than the overdue threshold.
 fn rows(tables: &Tables, clock: &Clock) -> String {
     let now = clock.now;
     let grace_period = now - clock.overdue_before;

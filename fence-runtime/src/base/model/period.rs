@@ -44,7 +44,8 @@ impl Period {
     /// Returns `previous()..at()` in seconds since 1970, rounded down. The end is not included.
     ///
     /// A period shorter than a second can give an empty range. A regular period lasts at least a
-    /// second, but one [after a schedule edit](Self#after-a-schedule-edit) can be empty.
+    /// second, but one after a [schedule edit](crate::manual::schedules#change-a-schedule) can be
+    /// empty.
     #[must_use]
     pub fn unix_seconds(&self) -> Range<i64> {
         self.previous.div_euclid(1_000_000)..self.at.div_euclid(1_000_000)

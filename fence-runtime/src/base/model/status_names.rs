@@ -56,10 +56,9 @@ named! {
         /// Work is no longer tried: it was given up, or it is [unfinished](UnfinishedCause). A job
         /// that keeps failing gets here when a period leaves its `catch_up` window.
         ///
-        /// This ends when a retry succeeds, or when an operator
-        /// [closes the work](crate::manual::reference#actions). For work that is not required, the
-        /// job's next success is enough. The command's text and the dashboard show
-        /// [another word](Self::word) than JSON does.
+        /// This ends when a retry succeeds, or when an operator closes the work. For work that is
+        /// not required, the job's next success is enough. The command's text and the dashboard
+        /// show [another word](Self::word) than JSON does.
         GivenUp = "given_up",
         /// The job is not making progress; see [the causes](Health#why-a-job-is-overdue).
         ///
@@ -200,7 +199,7 @@ named! {
 
 named! {
     /// What an operator can do with a unit of work. See
-    /// [Actions](crate::manual::reference#actions).
+    /// [Incidents](crate::manual::incidents).
     WorkAction {
         /// [`trigger`](crate::admin::Admin::trigger).
         Trigger = "trigger",
@@ -234,7 +233,7 @@ named! {
         /// It was due when its job was [retired](crate::Admin::retire), or its tenant left the
         /// list.
         Retired = "retired",
-        /// No active schedule tries it, and nothing has retried it within the grace period; a pause
+        /// No active schedule tries it, and nothing has retried it before it was overdue; a pause
         /// does not count. This applies to `once` work, and to a request with steps.
         NotRetried = "not_retried",
         /// An operator had [cancelled](crate::Admin::cancel) it, and has requested it again.

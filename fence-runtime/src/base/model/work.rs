@@ -101,8 +101,8 @@ impl Work {
     /// To keep calendar days and only run later, use [`delay`](Self::delay) instead of `offset`.
     ///
     /// The key is the ISO 8601 interval, such as `2026-11-30T03:00:00Z/P1D`. Changing `period` or
-    /// `offset` changes the key. [`Period`](Period#after-a-schedule-edit) describes which period
-    /// runs next.
+    /// `offset` changes the key. [The manual](crate::manual::schedules#change-a-schedule) describes
+    /// which period runs next.
     #[must_use]
     pub const fn every(period: Duration, offset: Duration) -> Self {
         Self::new(Kind::Every { period, offset })

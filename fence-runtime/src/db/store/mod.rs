@@ -1,4 +1,4 @@
-//! The SQL of the lease protocol that all databases share, in a file for each table.
+//! The SQL of the lease protocol that all databases share.
 //!
 //! A transaction locks a lease's generation before its row, and both before the rows of its
 //! [`Bookkeeping`](super::Bookkeeping). A batch takes its leases in name order.

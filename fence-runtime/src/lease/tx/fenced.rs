@@ -127,7 +127,7 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     /// The fencing token of this run. This transaction is fenced whether or not you use it.
     ///
     /// Storing it in your rows and comparing it in each write is a fallback for
-    /// [unfenced writes](crate::manual::unfenced_writes).
+    /// [unfenced writes](crate::manual::guarantee#unfenced-writes).
     #[must_use]
     pub fn fence_token(&self) -> FenceToken {
         self.inner.run().id.token
@@ -149,7 +149,8 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
     ///
     /// Use [`terminal`](Self::terminal) for a write that must change a row.
     ///
-    /// On MySQL and MariaDB it [refuses TRUNCATE, DDL and COMMIT](#truncate-and-ddl), after
+    /// On MySQL and MariaDB it refuses COMMIT,
+    /// [TRUNCATE and DDL](crate::manual::transactions#statements-that-cannot-be-fenced), after
     /// which the transaction can only be rolled back.
     pub fn executor(&mut self) -> impl Executor<'_, Database = DB> {
         self.inner.used().executor::<DB>()
@@ -157,7 +158,8 @@ impl<'c, DB: Backend, L> FencedTx<'c, DB, L> {
 
     /// The underlying connection, for functions that require a type such as `&mut PgConnection`.
     ///
-    /// Such a function must not [end the transaction](#ending-the-transaction-with-sql), as a raw
+    /// Such a function must not
+    /// [end the transaction](crate::manual::transactions#ending-the-transaction-with-sql), as a raw
     /// COMMIT or ROLLBACK or a cancelled nested `begin()` does.
     ///
     /// A nested transaction is a savepoint, as usual in sqlx. Dropping it undoes its own writes,

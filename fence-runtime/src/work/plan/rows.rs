@@ -1,5 +1,5 @@
-//! The rows of the tables of schedules and work. `migrations/tables.md` describes each
-//! column, and [`phase`](super::phase) decodes a work row.
+//! The rows of the tables of schedules and work. The migrations describe the columns, and
+//! [`phase`](super::phase) decodes a work row.
 
 use crate::base::{
     limits::PERIOD_RETENTION,

@@ -1,4 +1,4 @@
-//! The SQL of work, in a file for each table.
+//! The SQL of work.
 //!
 //! A transaction locks a lease's rows in this order: generation, lease, schedule, delay, period
 //! reader, work, history, steps. A batch takes its leases in name order.

@@ -1,8 +1,8 @@
 //! The manual's recipes for fenced pools, on the real libraries. `tests/old_driver/recipes` has the
 //! rest.
 //!
-//! `shown/` has their text, and `former/` that of earlier recipes, which must keep working. Each
-//! module supplies the helper that the page leaves to its reader.
+//! `former/` has earlier recipes, which must keep working. Each module supplies the helper that its
+//! recipe leaves to its reader.
 
 use std::{
     collections::HashMap,
@@ -198,11 +198,10 @@ mod service {
 
 mod diesel_r2d2 {
     use diesel::{RunQueryDsl, dsl::sql, sql_types::BigInt};
-    use fence_runtime::sqlx::Postgres;
 
     use super::*;
 
-    include!("shown/diesel.rs");
+    include!("../../../../examples/drivers/diesel_pool.rs");
 
     conformance! { on postgres: a_takeover_stops_the_helper }
 
@@ -225,27 +224,6 @@ mod diesel_r2d2 {
         });
         report.send([has_written, decided.unwrap()]).unwrap();
         Ok(())
-    }
-}
-
-#[test]
-fn the_tested_code_is_the_printed_text() {
-    let page = concat!(
-        include_str!("../../../../fence-runtime/docs/fenced_pool.md"),
-        include_str!("../../../../fence-runtime/docs/other_drivers.md")
-    );
-    for copy in [
-        include_str!("shown/deadpool_postgres.rs"),
-        include_str!("shown/diesel.rs"),
-        include_str!("shown/diesel_async.rs"),
-        include_str!("shown/sea_orm_2.rs"),
-        include_str!("shown/spawned_loop.rs"),
-        include_str!("../../../old_driver/recipes/mysql/shown/sqlx08.rs"),
-        include_str!("../../../old_driver/recipes/mysql/shown/mysql_async.rs"),
-        include_str!("../../../old_driver/recipes/sea_orm_1/shown/sea_orm_1.rs"),
-    ] {
-        let (_, code) = copy.split_once("\n\n").unwrap();
-        assert!(page.contains(&format!("```rust,ignore\n{code}```")), "{code}");
     }
 }
 

@@ -2,8 +2,6 @@
 //!
 //! Each helper reads on one checkout and writes on the next, so its write follows a recycling.
 
-use fence_runtime::{Fence, sqlx::Postgres};
-
 use super::*;
 
 mod deadpool {
@@ -11,7 +9,7 @@ mod deadpool {
 
     use super::*;
 
-    include!("shown/deadpool_postgres.rs");
+    include!("../../../../examples/drivers/deadpool_postgres_pool.rs");
 
     conformance! { on postgres: a_takeover_stops_the_helper }
 
@@ -54,7 +52,7 @@ mod diesel_deadpool {
 
     use super::*;
 
-    include!("shown/diesel_async.rs");
+    include!("../../../../examples/drivers/diesel_async_pool.rs");
 
     conformance! { on postgres: a_takeover_stops_the_helper }
 
@@ -105,7 +103,7 @@ mod diesel_unread_rows {
 
     use super::*;
 
-    include!("shown/diesel_async.rs");
+    include!("../../../../examples/drivers/diesel_async_pool.rs");
 
     conformance! { on postgres: the_last_write_commits }
 
@@ -137,7 +135,7 @@ mod sea_orm_2 {
 
     use super::*;
 
-    include!("shown/sea_orm_2.rs");
+    include!("../../../../examples/drivers/sea_orm_2_pool.rs");
 
     conformance! { on postgres: a_takeover_stops_the_helper, the_service_runs_the_job }
 

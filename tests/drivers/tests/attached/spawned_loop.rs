@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-include!("shown/spawned_loop.rs");
+fence_tests_pages::include_example!("fenced_pool#a-helper-that-spawns-a-loop");
 
 conformance! { on postgres: a_lost_lease_and_a_shutdown_abort_the_loop }
 

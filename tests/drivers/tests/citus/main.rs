@@ -8,7 +8,9 @@ mod bulk;
 mod commits;
 mod outage;
 mod payouts;
-mod recipe;
+mod recipe {
+    include!("../../../../examples/recipes/citus_outage.rs");
+}
 mod sessions;
 mod setup;
 mod support;

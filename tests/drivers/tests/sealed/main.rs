@@ -5,7 +5,6 @@ use fence_runtime::{Error, ErrorKind, FenceCtx, sqlx::Postgres};
 use fence_tests::owner::Named;
 
 mod custom_setup;
-#[rustfmt::skip]
 mod documented;
 mod error_types;
 #[path = "../../../../examples/diesel.rs"]

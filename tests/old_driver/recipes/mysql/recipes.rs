@@ -25,7 +25,7 @@ mod on_sqlx08 {
 
     use super::*;
 
-    include!("shown/sqlx08.rs");
+    fence_tests_pages::include_example!("other_drivers#sqlx-08");
 
     async fn end_trials(pool: &MySqlPool) -> sqlx::Result<()> {
         assert_eq!(sqlx::query_scalar::<_, i64>(TENANT).fetch_one(pool).await?, 7);
@@ -49,12 +49,11 @@ mod on_sqlx08 {
 }
 
 mod on_mysql_async {
-    use fence_runtime::{FenceCtx, fenced_job, sqlx::MySql};
     use mysql_async::{PoolConstraints, PoolOpts, prelude::Queryable};
 
     use super::*;
 
-    include!("shown/mysql_async.rs");
+    include!("../../../../examples/drivers/mysql_async_pool.rs");
 
     /// The pool has two connections, so each is used after its recycling.
     async fn end_trials(pool: &Pool) -> anyhow::Result<()> {

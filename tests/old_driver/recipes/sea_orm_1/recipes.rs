@@ -8,7 +8,7 @@ mod checks;
 use checks::{Observer, WRITE, after_takeover};
 use sea_orm::{ConnectOptions, ConnectionTrait, Database, DbErr, TransactionTrait};
 
-include!("shown/sea_orm_1.rs");
+fence_tests_pages::include_example!("other_drivers#seaorm-1");
 
 async fn end_trials(orm: &DatabaseConnection) -> Result<(), DbErr> {
     // Only the hook's search path has this table.

@@ -217,7 +217,7 @@ async fn the_manual_lists_every_gauge() {
     let app = Dashboard::new(db.fence().await.admin()).metrics_router();
     let page = get(&app, "/metrics").await.html;
     let served = page.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next());
-    let manual = include_str!("../../../../fence-runtime/docs/reference.md");
+    let manual = include_str!("../../../../fence-runtime/docs/monitoring.md");
     let listed = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let listed = listed.filter(|name| name.starts_with("fence_job"));
     assert_eq!(BTreeSet::from_iter(served), BTreeSet::from_iter(listed));

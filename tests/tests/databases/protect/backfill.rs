@@ -10,7 +10,7 @@ use super::*;
 
 conformance! { on postgres, sqlite, mysql, mariadb: the_recipe_works_and_leaves_no_bypass }
 
-const MANUAL: &str = include_str!("../../../../fence-runtime/docs/unfenced_writes.md");
+const MANUAL: &str = include_str!("../../../../fence-runtime/docs/incidents.md");
 
 fn excerpt(after: &str, before: &str) -> &'static str {
     MANUAL.split_once(after).expect(after).1.split_once(before).expect(before).0

@@ -100,7 +100,6 @@ async fn the_documented_queries_repair_the_wrong_row(db: InnoDb) {
     fenced::<InnoDb>(&protect(&db, invoices()).await, ONE, INSERT).await.unwrap();
     let page = include_str!("../../../../migrations/upgrading.md");
     let queries = Vec::from_iter(page.split("```").filter_map(|it| it.strip_prefix("sql")));
-    assert!(include_str!("../../../../CHANGELOG.md").contains(queries[0]));
     let columns = db.sql(queries[0]).await.values;
     assert!(matches!(&*columns, [it] if it[1].as_deref() == Some("gross")), "{columns:?}");
     let rows = db.sql(queries[1]).await.values;

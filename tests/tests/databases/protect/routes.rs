@@ -1,4 +1,4 @@
-//! Each kind of route on the page `unfenced_writes`, against a protected table and a control.
+//! Each route of an unfenced write that compiles, against a protected table and a control.
 
 use std::{any::Any, sync::Arc};
 

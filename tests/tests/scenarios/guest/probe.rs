@@ -1,30 +1,11 @@
-//! The manual's readiness probe.
+//! The recipe for a probe of one replica.
 
-use fence_runtime::{Error, ErrorKind, Fence, FenceCtx, RunError, fenced_job};
 use fence_tests::servers::Cluster;
-use sqlx::Postgres;
 
-#[fenced_job(lease = "probe:{pod}")]
-async fn probe(_: &FenceCtx<Postgres>, pod: String) -> Result<(), Error> {
-    Ok(())
-}
-
-async fn can_run_jobs(fence: &Fence<Postgres>, pod: &str) -> bool {
-    match fence.start(probe(pod.to_owned())).await {
-        Ok(run) => run.await.is_ok(),
-        // A failover that has lost commits sets the token of every probe back.
-        Err(RunError::Fence(error)) => error.kind() == ErrorKind::TokenSetBack,
-        // A pause or an overlapping probe is no failure.
-        Err(error) => error.is_skipped(),
-    }
-}
+include!("../../../../examples/recipes/probe.rs");
 
 #[tokio::test]
 async fn the_probe_fails_while_its_replica_reaches_only_a_standby() {
-    let manual = include_str!("../../../../fence-runtime/docs/monitoring.md");
-    let example = manual.split("use sqlx::Postgres;\n").nth(1).unwrap();
-    assert!(include_str!("probe.rs").contains(example.split("```").next().unwrap()));
-
     let Cluster { primary, standby, .. } = &Cluster::start().await;
     let pool = primary.pool("web-1");
     let fence = Fence::builder(pool.clone()).migrate().build().await.unwrap();

@@ -1,4 +1,4 @@
-//! The manual's `setup` for a protected table.
+//! A test's `setup` for a protected table.
 
 use fence_runtime::{Protect, testing};
 
@@ -32,11 +32,4 @@ async fn setup_empties_a_protected_table<D: TestDb>(db: D) {
         Ok(())
     };
     testing::explore(&fence, setup, bill, check).await.unwrap();
-}
-
-#[test]
-fn the_manual_shows_that_setup() {
-    let (_, rest) = include_str!("protected_setup.rs").split_once("let setup").unwrap();
-    let (setup, _) = rest.split_once("};").unwrap();
-    assert!(include_str!("../../../../fence-runtime/docs/testing.md").contains(setup));
 }

@@ -72,7 +72,8 @@ async fn the_mailing_delivers_each_row_once<D: Jobs>(db: D) {
 async fn the_mailing_survives_a_panic_and_reopens_no_cancelled_row<D: Jobs>(db: D) {
     db.sql(translate::<D::Db>(D::MAILING_TABLES)).await;
     db.sql(format!(
-        "INSERT INTO deliveries (address) VALUES ('1'), ('{UNAVAILABLE}'), ('{PANICS}'), ('2')"
+        "INSERT INTO deliveries (address) VALUES ('1'), ('{UNAVAILABLE}'), ('{PANICS}'), ('2'),
+             ('{REFUSED}')"
     ))
     .await;
     let provider = Provider::default();
@@ -89,7 +90,7 @@ async fn the_mailing_survives_a_panic_and_reopens_no_cancelled_row<D: Jobs>(db: 
     let (result, ()) = tokio::join!(fence.run(D::deliver(&provider)), cancel);
     result.unwrap_or_else(|error| panic!("{error}"));
 
-    for (id, expected) in (1..).zip(["sent", "cancelled", "failed", "sent"]) {
+    for (id, expected) in (1..).zip(["sent", "cancelled", "failed", "sent", "refused"]) {
         let status = db.text(format!("SELECT status FROM deliveries WHERE id = {id}")).await;
         assert_eq!(status.unwrap(), expected, "row {id}");
     }
@@ -148,4 +149,40 @@ async fn assert_delivers_once<D: Jobs, J: FencedJob<Db = D::Db>>(
 
     assert_eq!(provider.delivered(), [1, 2, 4, 5, 6, 7]);
     assert_eq!(provider.dropped(), [2], "only the call without a response is repeated");
+}
+
+/// The rows are due, and lie in the table, in another order than that of their IDs.
+#[cfg(feature = "servers")]
+#[tokio::test]
+async fn postgres_cancelling_all_mails_does_not_deadlock_with_the_job() {
+    use fence_tests::servers::{PostgresDb, TestDb, postgres};
+
+    let page = include_str!("../../../../fence-runtime/docs/side_effects.md");
+    let cancel_all = page.split("```").find_map(|block| block.strip_prefix("sql\n")).unwrap();
+    let db = postgres().await;
+    db.sql(translate::<sqlx::Postgres>(PostgresDb::MAILING_TABLES)).await;
+    db.sql("INSERT INTO deliveries (address) VALUES ('1'), ('2'), ('3')").await;
+    for (id, age) in [(3, 120), (2, 60), (1, 180)] {
+        db.sql(format!("UPDATE deliveries SET due_at = due_at - {age} WHERE id = {id}")).await;
+    }
+    let mut gate = db.session("gate").await;
+    gate.ok("BEGIN; SELECT FROM deliveries WHERE id = 2 FOR UPDATE").await;
+    let fence = db.fence().await;
+    let provider = Provider::default();
+    let cancel = async {
+        let waiting = "SELECT count(*) FROM pg_stat_activity
+                       WHERE datname = current_database() AND wait_event_type = 'Lock'";
+        eventually("the job waits at row 2", || async { db.int(waiting).await == 1 }).await;
+        gate.ok("SELECT FROM deliveries WHERE id = 3 FOR UPDATE NOWAIT").await;
+
+        let mut handler = db.session("handler").await;
+        let mut cancel = handler.start(cancel_all);
+        cancel.blocked().await;
+        gate.ok("COMMIT").await;
+        assert_eq!(cancel.ok().await.rows, 0);
+        fence.shutdown(HOUR).await;
+    };
+    let (result, ()) = tokio::join!(fence.run(PostgresDb::deliver(&provider)), cancel);
+    result.unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(db.int("SELECT count(*) FROM deliveries WHERE status = 'sent'").await, 3);
 }

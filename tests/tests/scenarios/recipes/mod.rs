@@ -15,7 +15,6 @@ mod handler;
 mod hasty_tokio;
 mod interruption;
 mod jobs;
-mod manual;
 mod marking;
 mod pages;
 mod payout;

@@ -63,7 +63,7 @@ async fn running_with_offset<D: Settable>(db: D) -> Timeline<D> {
 }
 
 async fn the_monthly_job_covers_calendar_months_when_the_clocks_change<D: Settable>(db: D) {
-    let mut job = Timeline::new(db, schedules::bill(7, BERLIN.into()).work()).await;
+    let mut job = Timeline::new(db, schedules::job(7, BERLIN.into()).work()).await;
     job.expect("03-20 12:00", &[]).await;
     job.expect("04-01 00:59", &[]).await;
     job.expect("04-01 01:00", &["02-28 23:00..03-31 22:00"]).await;

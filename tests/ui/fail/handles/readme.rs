@@ -2,7 +2,7 @@
 
 use fence_runtime::{FenceCtx, fenced_job};
 
-#[fenced_job(lease = "admin:reconciliation")]
+#[fenced_job(lease = "admin:reconciliation", once = "{run}")]
 async fn reconcile(ctx: &FenceCtx<sqlx::Postgres>, run: i64, app: App) -> anyhow::Result<()> {
     let sql = "UPDATE reconciliation_runs SET status = 'done',
                    balance = (SELECT coalesce(sum(cents), 0) FROM entries WHERE run_id = $1)

@@ -40,7 +40,8 @@ impl<'t, D: Driver, L> DriverTx<'t, D, L> {
     /// The driver's own connection, for its queries and for your existing functions. A transaction
     /// that they begin on it is a savepoint.
     ///
-    /// Do not [send COMMIT or ROLLBACK as SQL](crate::FencedTx#ending-the-transaction-with-sql).
+    /// Do not send
+    /// [COMMIT or ROLLBACK as SQL](crate::manual::transactions#ending-the-transaction-with-sql).
     pub fn connection(&mut self) -> &mut D::Connection<'t> {
         D::connection(&mut self.open)
     }

@@ -1,4 +1,4 @@
-//! When failed work is retried. See "Retries" in `docs/schedules.md` and `docs/options.md`, and
+//! When failed work is retried. See "Retries" in `docs/schedules.md`, and
 //! `docs/api/Scheduler.continuous.md`.
 
 use super::{

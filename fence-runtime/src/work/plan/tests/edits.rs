@@ -1,4 +1,4 @@
-//! What an edit of the schedule makes due. See "After a schedule edit" in `docs/api/Period.md`.
+//! What an edit of the schedule makes due. See "Change a schedule" in `docs/schedules.md`.
 
 use super::{
     job::{daily_at, failing, healthy, hours, optional, required},

@@ -1,5 +1,5 @@
 //! When work is no longer tried, and what reopens it. See "Retries" in `docs/schedules.md`, "States
-//! of work" in `migrations/tables.md`, and "Calls from your service" in `docs/reference.md`.
+//! of work" in `migrations/tables.md`, and `docs/api/RunError.md`.
 
 use super::{
     job::{failing, healthy, new, optional, payout, required},

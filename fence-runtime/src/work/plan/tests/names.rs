@@ -1,4 +1,4 @@
-//! Which names are one job, and what two jobs on a lease do. See `docs/changing_jobs.md`,
+//! Which names are one job, and what two jobs on a lease do. See `docs/schedules.md`,
 //! `docs/api/Work.renamed_from.md` and `docs/api/Admin.dismiss_conflicts.md`.
 
 use super::{

@@ -1,5 +1,5 @@
-//! The phase of a period, and the commands that have an effect on it. See "Actions" in
-//! `docs/reference.md`, and `tests/tests/simulation/actions.md`.
+//! The phase of a period, and the commands that have an effect on it. See
+//! `docs/incidents.md`, and `tests/tests/simulation/actions.md`.
 
 use super::{
     job::{Job, failing, healthy, hours, optional, required},

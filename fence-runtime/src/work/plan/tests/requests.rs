@@ -1,4 +1,4 @@
-//! How a scheduler carries out an operator's request. See "Start work" in `docs/reference.md`.
+//! How a scheduler carries out an operator's request. See `docs/incidents.md`.
 
 use super::{
     job::{failing, healthy, optional, required},

@@ -1,6 +1,8 @@
 //! The manual's recipe for statements that cannot run in a transaction.
 
-mod recipe;
+mod recipe {
+    include!("../../../../../examples/recipes/create_index.rs");
+}
 
 use fence_runtime::{FenceCtx, FencedJob, Protect, fenced_job};
 use fence_tests::{
@@ -35,13 +37,6 @@ impl Maintenance {
 async fn on_a_struct(ctx: &FenceCtx<Postgres>, maintenance: Maintenance) -> anyhow::Result<()> {
     ctx.check().await?;
     Ok(maintenance.run().await?)
-}
-
-#[test]
-fn the_manual_has_the_recipe() {
-    let recipe = include_str!("recipe.rs");
-    let page = include_str!("../../../../../fence-runtime/docs/api/FencedTx.md");
-    assert!(page.contains(recipe));
 }
 
 async fn a_struct_vacuums_and_replaces_an_invalid_index(db: PostgresDb) {

@@ -1,4 +1,4 @@
-//! The collector of `fenced_pool.md`, before and after its fix.
+//! The job whose failure `testing.md` quotes, before and after its fix.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use fence_runtime::{Fence, FenceCtx, fenced_job, testing};
 use fence_tests::servers::{TestDb, postgres};
 use sqlx::{PgPool, Postgres, query, query_scalar};
 
-const PAGE: &str = include_str!("../../../../../fence-runtime/docs/fenced_pool.md");
+const PAGE: &str = include_str!("../../../../../fence-runtime/docs/testing.md");
 const UPLOADS: &str = "CREATE TABLE uploads (name text, expires_at timestamptz, is_hidden boolean)";
 
 mod faulty {
@@ -14,7 +14,7 @@ mod faulty {
 
     use super::*;
 
-    include!("shown/collector.rs");
+    include!("collector/job.rs");
 
     #[tokio::test]
     async fn postgres_the_test_finds_the_cut_that_the_page_names() {
@@ -34,8 +34,14 @@ mod fixed {
 
     use super::*;
 
-    include!("shown/collector.rs");
-    include!("shown/collector_fix.rs");
+    include!("collector/job.rs");
+
+    fn remove_file(path: PathBuf) -> io::Result<()> {
+        match std::fs::remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
 
     #[tokio::test]
     async fn postgres_the_test_passes() {
@@ -43,8 +49,5 @@ mod fixed {
         db.sql(UPLOADS).await;
         let folder = tempfile::tempdir().unwrap();
         the_collector_survives_a_cut(db.pool().clone(), folder.path()).await.unwrap();
-        assert!(
-            PAGE.contains(include_str!("shown/collector_fix.rs").split_once("\n\n").unwrap().1)
-        );
     }
 }

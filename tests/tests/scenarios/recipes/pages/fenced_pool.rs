@@ -1,4 +1,5 @@
-//! The job of `fenced_pool.md`. `tests/drivers` runs the recipes for other drivers.
+//! The ported job of `service.md`, and its test in `testing.md`.
+//! `tests/drivers` runs the recipes for other drivers.
 
 use fence_tests::{
     app::eventually,
@@ -6,7 +7,8 @@ use fence_tests::{
     servers::{PostgresDb, TestDb, postgres},
 };
 
-include!("shown/fenced_pool.rs");
+fence_tests_pages::include_example!("service#a-job-that-can-run-again");
+fence_tests_pages::include_example!("testing#test-a-job");
 
 const FREE: &str = "SELECT string_agg(id::text, ' ' ORDER BY id) FROM accounts WHERE plan = 'free'";
 
@@ -34,8 +36,14 @@ async fn postgres_a_revoked_run_writes_nothing_and_its_retry_spares_an_upgrade()
     assert!(stale.await.unwrap_err().is_lost());
     assert_eq!(db.text(FREE).await, None);
 
-    let fence = db.fence().await;
-    fence.scheduler().job(trials).spawn();
+    let fence = start(db.pool().clone()).await.unwrap();
     eventually("the trial ends", async || db.text(FREE).await.as_deref() == Some("2")).await;
     assert!(fence.shutdown(HOUR).await.is_empty());
+}
+
+#[tokio::test]
+async fn postgres_the_test_of_the_port_passes() {
+    let db = with_accounts().await;
+    test_trials(db.url()).await.unwrap();
+    assert_eq!(db.text(FREE).await.unwrap(), "1");
 }

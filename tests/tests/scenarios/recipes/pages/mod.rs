@@ -1,6 +1,5 @@
-//! Runs the examples of the manual and the API pages, each on the database that it is written for.
-//!
-//! `shown/` has their code. The test `layout::examples` compares it with the pages.
+//! Runs the examples of the manual, the API pages and `examples/recipes`, each on the database
+//! that it is written for.
 
 #[cfg(feature = "servers")]
 mod calls;
@@ -8,14 +7,17 @@ mod calls;
 mod collector;
 #[cfg(feature = "servers")]
 mod fenced_pool;
-mod first_job;
 #[cfg(feature = "servers")]
 mod once;
 mod operator;
 #[cfg(feature = "servers")]
 mod payments;
 #[cfg(feature = "servers")]
+mod period;
+#[cfg(feature = "servers")]
+mod poller;
+#[cfg(feature = "servers")]
 mod readme;
 mod scheduled;
 #[cfg(feature = "servers")]
-mod service;
+mod sweep;

@@ -7,7 +7,41 @@ use crate::recipes::service::integers;
 mod orm {
     use super::*;
 
-    include!("shown/orm.rs");
+    fence_tests_pages::include_example!("api/FencedTx.orm");
+
+    mod invoice {
+        use sea_orm::entity::prelude::*;
+
+        #[derive(Clone, Debug, DeriveEntityModel)]
+        #[sea_orm(table_name = "invoices")]
+        pub struct Model {
+            #[sea_orm(primary_key)]
+            pub id: i64,
+            pub tenant: i64,
+            pub cents: i64,
+        }
+        #[derive(Clone, Copy, Debug, EnumIter, DeriveRelation)]
+        pub enum Relation {}
+        impl ActiveModelBehavior for ActiveModel {}
+    }
+
+    mod usage {
+        use sea_orm::entity::prelude::*;
+
+        #[derive(Clone, Debug, DeriveEntityModel)]
+        #[sea_orm(table_name = "usage")]
+        pub struct Model {
+            #[sea_orm(primary_key)]
+            pub id: i64,
+            pub tenant: i64,
+            pub month: String,
+            pub cents: i64,
+            pub billed_in: Option<String>,
+        }
+        #[derive(Clone, Copy, Debug, EnumIter, DeriveRelation)]
+        pub enum Relation {}
+        impl ActiveModelBehavior for ActiveModel {}
+    }
 
     #[tokio::test]
     async fn postgres_late_usage_is_on_the_next_invoice() {
@@ -31,34 +65,31 @@ mod orm {
     }
 }
 
-mod transactions {
+mod terminal_write {
+    use fence_runtime::{ErrorKind, testing};
+
     use super::*;
 
-    include!("shown/transactions.rs");
-
-    #[fence_runtime::fenced_job(lease = "payments", ttl = "1h")]
-    async fn pay(ctx: &FenceCtx<Postgres>) -> Result<(), Error> {
-        pay_one(ctx).await
-    }
+    fence_tests_pages::include_example!("api/terminal_write");
 
     #[tokio::test]
-    async fn postgres_each_run_pays_the_oldest_invoice_if_there_is_one() {
+    async fn postgres_an_invoice_is_paid_once() {
         let db = postgres().await;
         db.sql("CREATE TABLE invoices (id bigint, paid bool)").await;
         db.sql("INSERT INTO invoices VALUES (2, false), (1, false)").await;
         let fence = db.fence().await;
-        for expected in [&[[1]][..], &[[1], [2]], &[[1], [2]]] {
-            fence.run(pay()).await.unwrap();
-            let paid = "SELECT id FROM invoices WHERE paid ORDER BY id";
-            assert_eq!(integers::<1>(&db, paid).await, expected);
-        }
+        let lease = || testing::lease("payments");
+        let pay = || testing::transaction(&fence, lease(), async |tx| mark_paid(tx, 1).await);
+        _ = pay().await.unwrap();
+        assert_eq!(pay().await.unwrap_err().kind(), ErrorKind::Unwritten);
+        assert_eq!(integers(&db, "SELECT id FROM invoices WHERE paid").await, [[1]]);
     }
 }
 
 mod repository {
     use super::*;
 
-    include!("shown/repository.rs");
+    include!("../../../../../examples/recipes/repository.rs");
 
     /// A web framework spawns its handlers, so their futures must be `Send`.
     #[tokio::test]
@@ -92,18 +123,19 @@ mod repository {
     }
 }
 
-/// `api/fenced_job.md` starts with the same job.
-mod testing_page {
+mod attribute {
     use super::*;
 
-    include!("shown/testing.rs");
+    fence_tests_pages::include_example!("api/fenced_job");
 
     #[tokio::test]
-    async fn postgres_the_test_passes_and_the_next_month_is_billed() {
+    async fn postgres_each_month_is_billed_once() {
         let db = postgres().await;
         db.sql("CREATE TABLE invoices (tenant bigint, month text)").await;
-        a_month_is_billed_once(db.pool().clone()).await;
-        db.fence().await.run(bill(7, "2026-12")).await.unwrap();
+        let fence = db.fence().await;
+        fence.run(bill(7, "2026-11")).await.unwrap();
+        assert!(fence.run(bill(7, "2026-11")).await.unwrap_err().is_done());
+        fence.run(bill(7, "2026-12")).await.unwrap();
         let months = "SELECT right(month, 2) FROM invoices ORDER BY 1";
         assert_eq!(integers(&db, months).await, [[11], [12]]);
     }

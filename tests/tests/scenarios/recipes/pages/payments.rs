@@ -1,4 +1,4 @@
-//! The payment recipe of `side_effects.md`, against a provider that loses answers and forgets keys.
+//! The payment recipe, against a provider that loses answers and forgets keys.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::recipes::{
     service::Service,
 };
 
-const PAGE: &str = include_str!("../../../../../fence-runtime/docs/side_effects.md");
+const TABLE: &str = include_str!("../../../../../examples/recipes/payments.sql");
 
 mod printed {
     use fence_runtime::FencedJob;
@@ -28,12 +28,12 @@ mod printed {
         hasty_tokio as tokio,
     };
 
-    include!("shown/payments.rs");
+    include!("../../../../../examples/recipes/payments.rs");
 
     #[derive(Clone)]
-    struct Provider(Forgetful);
+    struct Client(Forgetful);
 
-    impl Provider {
+    impl Provider for Client {
         async fn charge(&self, key: &str, _account: &str, cents: i64) -> Result<Outcome> {
             self.0.charge(key, cents).await.map(outcome).map_err(anyhow::Error::msg)
         }
@@ -53,7 +53,7 @@ mod printed {
         }
     }
 
-    /// Gives the tests the page's private items.
+    /// Gives the tests the recipe's private items.
     pub struct Recipe {
         pub pool: PgPool,
         pub provider: Forgetful,
@@ -64,7 +64,7 @@ mod printed {
             &self,
             key: String,
         ) -> impl FencedJob<Db = Postgres, Output = (), Error = anyhow::Error> + use<> {
-            pay(Provider(self.provider.clone()), key)
+            pay(Client(self.provider.clone()), key)
         }
 
         pub fn watch() -> impl FencedJob<Db = Postgres> {
@@ -80,29 +80,15 @@ mod printed {
         }
 
         pub fn start(&self, fence: &Fence<Postgres>) {
-            start(fence, self.pool.clone(), Provider(self.provider.clone()));
+            start(fence, self.pool.clone(), Client(self.provider.clone()));
         }
     }
-}
-
-fn block(language: &str) -> &'static str {
-    let (_, section) = PAGE.split_once("## Payments").unwrap();
-    let block = section.split("```").find(|block| block.starts_with(language)).unwrap();
-    block.split_once('\n').unwrap().1
-}
-
-#[test]
-fn the_tested_code_is_the_printed_text() {
-    let (before, rest) = block("rust").split_once("/// Your provider's client").unwrap();
-    let after = &rest[rest.find("const TIMEOUT").unwrap()..];
-    let (_, tested) = include_str!("shown/payments.rs").split_once("\n\n").unwrap();
-    assert_eq!([before, after].concat(), tested);
 }
 
 async fn add_payments(db: &PostgresDb, amounts: &[i64]) -> Recipe {
     // PostgreSQL 12 has `gen_random_uuid` only in this extension.
     db.sql("CREATE EXTENSION IF NOT EXISTS pgcrypto").await;
-    db.sql(block("sql")).await;
+    db.sql(TABLE).await;
     db.sql(format!("INSERT INTO payments (account, cents) SELECT 'a', unnest(ARRAY{amounts:?})"))
         .await;
     Recipe { pool: db.pool().clone(), provider: Forgetful::default() }

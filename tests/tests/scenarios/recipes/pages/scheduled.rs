@@ -46,7 +46,7 @@ pub async fn run_two_days<D: Settable, J: FencedJob<Db = D::Db>>(
 mod crate_root {
     use super::*;
 
-    include!("shown/crate_root.rs");
+    fence_tests_pages::include_example!("lib");
 
     #[tokio::test]
     async fn a_rerun_corrects_its_closing() {
@@ -58,14 +58,31 @@ mod crate_root {
         run_two_days(&service, "closings", &book, close_books).await;
         let closings = "SELECT since, entries FROM closings ORDER BY 1";
         assert_eq!(integers(db, closings).await, [[FIRST_DAY, 2], [SECOND_DAY, 1]]);
+
+        serve(db.pool().clone()).await.unwrap();
+        let unfenced = sqlx::query("DELETE FROM closings").execute(db.pool()).await;
+        assert!(unfenced.unwrap_err().to_string().contains("needs a fenced transaction"));
     }
 }
 
 #[cfg(feature = "servers")]
 mod run_due {
+    use std::time::Duration;
+
+    use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
+    use sqlx::Postgres;
+
     use super::*;
 
-    include!("shown/run_due.rs");
+    fence_tests_pages::include_example!("api/Scheduler.run_due");
+
+    #[fenced_job(lease = "billing", every = "1d", required = true, catch_up = 3)]
+    async fn bill(ctx: &FenceCtx<Postgres>) -> Result<(), Error> {
+        let sql = "INSERT INTO invoices (day) VALUES ($1) ON CONFLICT (day) DO NOTHING";
+        let invoice = sqlx::query(sql).bind(ctx.period()?.unix_seconds().start);
+        ctx.complete(async |tx| invoice.execute(tx.executor()).await).await?;
+        Ok(())
+    }
 
     #[tokio::test]
     async fn postgres_each_day_is_billed_once() {
@@ -111,7 +128,7 @@ mod archive {
 mod monthly {
     use super::*;
 
-    include!("shown/tenants.rs");
+    fence_tests_pages::include_example!("schedules#a-job-for-each-tenant");
 
     #[tokio::test]
     async fn postgres_a_failed_month_is_billed_with_the_next() {
@@ -130,5 +147,11 @@ mod monthly {
         service.run_due(job).await;
         let months = "SELECT to_char(since, 'MM'), to_char(until, 'MM') FROM invoices ORDER BY 1";
         assert_eq!(integers(db, months).await, [[3, 4], [4, 5]]);
+
+        service.advance(31 * 24 * HOUR).await;
+        start(&service.fence, db.pool().clone());
+        let is_billed = async || db.int("SELECT count(*) FROM invoices").await == 3;
+        fence_tests::app::eventually("the scheduler bills May", is_billed).await;
+        service.fence.shutdown(HOUR).await;
     }
 }

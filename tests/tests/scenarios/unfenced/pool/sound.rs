@@ -188,6 +188,6 @@ async fn a_write_to_another_database_is_not_seen<D: TestDb>(db: D) {
         job(LEASE, |ctx| forgets_a_repository::<D>(ctx, in_a_static)).fenced_pool()
     };
     assert_fenced(&app.fence, setup, port).await;
-    let page = include_str!("../../../../../fence-runtime/docs/service.md");
+    let page = include_str!("../../../../../fence-runtime/docs/testing.md");
     assert!(page.contains("Give every pool the test's URL"));
 }
