@@ -1,4 +1,4 @@
-// Fenced transactions with deadpool-postgres 0.15. It needs the feature `deadpool-postgres`.
+// Fenced transactions with deadpool-postgres 0.15. It needs fence's feature `deadpool-postgres`.
 //
 // Your functions can take `&Transaction` or `&impl GenericClient`. For one that takes
 // `&tokio_postgres::Client`, pass `tx.connection().client()`.

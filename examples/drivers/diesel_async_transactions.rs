@@ -1,4 +1,5 @@
-// Fenced transactions with diesel-async 0.10. It needs the features `diesel-async` and `steps`.
+// Fenced transactions with diesel-async 0.10. It needs Diesel 2, diesel-async's features `deadpool`
+// and `postgres`, and fence's features `diesel-async`, `migrate` and `steps`.
 
 use diesel::{sql_query, sql_types::BigInt};
 use diesel_async::pooled_connection::{AsyncDieselConnectionManager, deadpool};

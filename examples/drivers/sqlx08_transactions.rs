@@ -1,4 +1,4 @@
-// Fenced transactions with sqlx 0.8 on PostgreSQL. It needs the feature `sqlx08`.
+// Fenced transactions with sqlx 0.8 on PostgreSQL. It needs fence's feature `sqlx08`.
 //
 // For a function that takes `&mut Transaction`, import `sqlx::Acquire`, call
 // `tx.connection().begin()`, and commit that savepoint afterwards.

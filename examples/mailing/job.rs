@@ -19,8 +19,8 @@ pub(crate) const TABLES: &str = "
         address text NOT NULL,
         status varchar(10) NOT NULL DEFAULT 'open',
         attempts integer NOT NULL DEFAULT 0,
-        created_at integer NOT NULL DEFAULT (unixepoch()),
-        due_at integer NOT NULL DEFAULT (unixepoch()));
+        created_at bigint NOT NULL DEFAULT (unixepoch()),
+        due_at bigint NOT NULL DEFAULT (unixepoch()));
     CREATE INDEX open_deliveries ON deliveries (due_at, id) WHERE status = 'open'";
 
 pub(crate) struct Config {

@@ -41,6 +41,9 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Run it on each new session, outside a transaction. It fails once the lease is lost, and the
     /// session must then be closed.
     ///
+    /// fence cannot close such a pool, so do not set `on_lost = "signal"`. Through a pooler in
+    /// transaction mode, the statement fences nothing.
+    ///
     /// # Errors
     /// [`Config`](crate::ErrorKind::Config) without the option. [`Lost`](crate::ErrorKind::Lost) or
     /// [`Completed`](crate::ErrorKind::Completed).

@@ -1,5 +1,5 @@
-//! Builds and tests `tests/old_driver`, which has the recipes of the manual's page `other_drivers`
-//! that need their own dependencies.
+//! Builds and tests `tests/old_driver`, which runs the recipes for other drivers that need
+//! their own dependencies.
 
 use std::{
     env,

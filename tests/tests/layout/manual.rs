@@ -56,7 +56,7 @@ fn the_readme_shows_the_real_compiler_error() {
     assert!(without_path.starts_with(blocks(&readme, "text")[0]), "{recorded}");
 }
 
-/// A former page is a hidden module, so rustdoc alone would accept a link to it.
+/// rustdoc does not check the name of a page in a message.
 #[test]
 fn messages_and_comments_name_current_pages() {
     let sources = SOURCES.map(|it| files(&root().join(it)));

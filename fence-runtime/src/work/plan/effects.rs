@@ -1,7 +1,7 @@
 //! Which of an operator's actions has an effect on which work, and what to use otherwise.
 //!
-//! The manual page `reference` states these rules. The test `actions` performs every cell of the
-//! tables in `tests/tests/simulation/actions.md`, and compares the result with this file.
+//! The test `actions` performs every cell of the tables in `tests/tests/simulation/actions.md`, and
+//! compares the result with this file.
 
 use super::{
     phase::{Delay, Phase},

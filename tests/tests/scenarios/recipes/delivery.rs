@@ -94,6 +94,8 @@ async fn the_mailing_survives_a_panic_and_reopens_no_cancelled_row<D: Jobs>(db: 
         let status = db.text(format!("SELECT status FROM deliveries WHERE id = {id}")).await;
         assert_eq!(status.unwrap(), expected, "row {id}");
     }
+    let attempts = integers(&db, "SELECT attempts FROM deliveries ORDER BY id").await;
+    assert_eq!(attempts, [[1], [0], [2], [1], [1]]);
     assert!(provider.dropped().is_empty(), "no call is repeated");
 }
 

@@ -1,4 +1,4 @@
-// A job that runs its DDL outside its fenced transaction, as `FencedTx.md` advises.
+// A job that runs its DDL outside its fenced transaction, as `transactions.md` advises.
 
 use fence_runtime::{FenceCtx, fenced_job};
 use sqlx::{MySql, MySqlPool, query};
