@@ -41,8 +41,11 @@ async fn a_pool_that_is_kept_for_the_next_run_fails<D: TestDb>(db: D) {
                     let pool = kept.get_or_try_init(|| ctx.fenced_pool()).await?;
                     let audited = through::<D>(pool, AUDIT).await;
                     anyhow::ensure!(ignores_errors || audited.is_ok(), "{audited:?}");
-                    // Spares the run its wait for the pool.
-                    pool.close().await;
+                    // Spares the run its wait for the pool. A second `close` of a fenced pool can
+                    // hang, because sqlx miscounts the connections of a pool that has a parent.
+                    if !pool.is_closed() {
+                        pool.close().await;
+                    }
                     Ok(())
                 })
             })
