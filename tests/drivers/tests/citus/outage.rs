@@ -172,7 +172,8 @@ async fn a_job_that_ends_with_its_commit_succeeds_if_the_overrun_comes_during_a_
             let sever = || inner.links[0].sever_at("COMMIT", Mode::Pass);
             let block_until_lost = async {
                 eventually("the step waits", async || waits(&name) > 0).await;
-                while !ctx.is_lost() {
+                // A job that sees `is_lost` may have stopped early, so its `Ok` would not count.
+                while !ctx.remaining().is_zero() {
                     std::thread::sleep(Duration::from_millis(10));
                 }
                 pending().await
