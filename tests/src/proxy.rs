@@ -1,5 +1,7 @@
 //! A TCP proxy on 127.0.0.1 that passes, delays, holds, swallows or cuts, and counts round trips.
 
+mod route;
+
 use std::{
     collections::HashMap,
     net::SocketAddr,
@@ -22,6 +24,7 @@ use tokio::{
     task::JoinHandle,
 };
 
+pub use self::route::Route;
 use crate::servers::{ConnectOptionsOf, TestDb};
 
 /// What the proxy does to the traffic.
@@ -42,34 +45,6 @@ pub enum Mode {
     Garble(&'static [u8]),
     /// Connections are closed, new ones too.
     Cut,
-}
-
-/// Connect options that can lead through a proxy.
-pub trait Route: Clone {
-    /// `host:port` of the server.
-    fn server(&self) -> String;
-    /// The same server, through this port of 127.0.0.1.
-    fn through(&self, port: u16) -> Self;
-}
-
-impl Route for sqlx::postgres::PgConnectOptions {
-    fn server(&self) -> String {
-        format!("{}:{}", self.get_host(), self.get_port())
-    }
-
-    fn through(&self, port: u16) -> Self {
-        self.clone().host("127.0.0.1").port(port)
-    }
-}
-
-impl Route for sqlx::mysql::MySqlConnectOptions {
-    fn server(&self) -> String {
-        format!("{}:{}", self.get_host(), self.get_port())
-    }
-
-    fn through(&self, port: u16) -> Self {
-        self.clone().host("127.0.0.1").port(port)
-    }
 }
 
 /// A connection's number, and the bytes of one read from its client.
