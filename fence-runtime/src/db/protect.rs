@@ -168,7 +168,7 @@ impl Installed {
         format!(
             "table {} has a BEFORE trigger of fence 0.4.0, with which the server can store wrong \
              defaults or reject correct writes. Run `{}`, and check the rows as described in \
-             `migrations/upgrading.md`",
+             fence's `migrations/upgrading.md`",
             self.table,
             self.drop.as_deref().unwrap_or_default()
         )

@@ -45,7 +45,7 @@ pub(in crate::fence) async fn install(
         warn!(
             target: TARGET,
             "dropping the BEFORE triggers of fence 0.4.0. With them, MySQL may have stored wrong \
-             defaults: check the rows as described in `migrations/upgrading.md`"
+             defaults: check the rows as described in fence's `migrations/upgrading.md`"
         );
     }
     for change in plan.changes {
