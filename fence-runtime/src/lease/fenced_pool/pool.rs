@@ -52,6 +52,7 @@ type Handle<D> = Arc<Mutex<Option<Pool<D>>>>;
 struct OpenPool<S: Source> {
     handle: Handle<S::Db>,
     /// Closing it closes the pool at its next acquire, unless the pool has its full size then.
+    /// Nothing else can close the pool once the run has given up its handle.
     parent: Pool<S::Db>,
     sessions: Arc<Sessions>,
     /// Passes the idle connections to the task that closes them. `None` once the pool is closed.
@@ -246,8 +247,7 @@ async fn maintain<S: Source>(
 /// A connection that a task still holds closes when it is dropped, or by the next drain. One that
 /// returns slowly, as after a dropped query, would stay open as long as any clone of the pool.
 async fn close_late<D: Database>(pool: Pool<D>) {
-    // The job's own `close` can reset the size while a connection is out, which then wraps it.
-    while is_in_use(&pool) && pool.size() <= pool.options().get_max_connections() {
+    while is_in_use(&pool) {
         sleep(UPDATE_INTERVAL).await;
     }
     let _ = timeout(DISCONNECT_TIMEOUT, pool.close()).await;
@@ -257,6 +257,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// For a pool with a parent, `close` of sqlx 0.9.1 can set the size to zero while a connection is
+/// in use. That connection then wraps the size when it closes.
 fn is_in_use<D: Database>(pool: &Pool<D>) -> bool {
-    pool.size() as usize > pool.num_idle()
+    let size = pool.size();
+    size as usize > pool.num_idle() && size <= pool.options().get_max_connections()
 }

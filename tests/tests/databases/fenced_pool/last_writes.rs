@@ -222,6 +222,28 @@ async fn a_connection_that_stays_in_use_is_logged_once(db: PostgresDb) {
     assert_eq!(logged.iter().filter(|line| line.contains("still in use")).count(), 1, "{logged:?}");
 }
 
+/// sqlx 0.9.1 resets the size of a pool with a parent before the last connection is back, if an
+/// earlier connection has been closed. The last one then wraps the size.
+#[tokio::test]
+async fn postgres_a_pool_that_the_job_has_closed_is_not_in_use() {
+    log::capture();
+    let lease = &log::lease(LEASE);
+    let db = PostgresDb::open().await;
+    let fence = service(&db).await;
+    let import = fence.job(lease, |ctx| {
+        Box::pin(async {
+            let pool = ctx.fenced_pool().await?;
+            let (first, last) = (pool.acquire().await?, pool.acquire().await?);
+            first.close().await?;
+            tokio::join!(biased; pool.close(), last.close()).1?;
+            ctx.complete(async |_| anyhow::Ok(())).await
+        })
+    });
+    fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
+    let logged = warnings(lease);
+    assert!(!logged.iter().any(|line| line.contains("still in use")), "{logged:?}");
+}
+
 async fn a_job_may_return_its_pool<D: PoolDb>(db: D) {
     log::capture();
     let lease = &log::lease(LEASE);
