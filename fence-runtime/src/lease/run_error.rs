@@ -18,7 +18,7 @@ pub enum RunError<E> {
     Contended(Contended),
     /// The job was skipped because its [work](crate::Work) is already done. This is normal.
     Done(Done),
-    /// The job was skipped because its first occurrence has not come, or its work is postponed.
+    /// The job was skipped because its work is not due, as when it is postponed or dismissed.
     /// Under `repeat`, also because it waits for a retry or is given up.
     NotDue(NotDue),
     /// The job was skipped because a higher [generation](crate::LeaseOptions::generation) is

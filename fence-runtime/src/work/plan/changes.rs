@@ -34,7 +34,7 @@ pub(crate) struct Changes {
     /// A name in `renamed_from` that stays another job, because this one has periods of its own. It
     /// is only logged.
     pub(crate) late_former_name: Option<String>,
-    /// These are stored apart from the rest, because their table is optional.
+    /// These are stored apart from the rest, because a failure to store them must stop no job.
     pub(crate) sightings: Vec<Sighting>,
 }
 
