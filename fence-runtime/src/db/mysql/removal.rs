@@ -49,45 +49,8 @@ impl Removal for My {
         )
     }
 
-    /// The server records only foreign keys, so the text of everything else is searched.
     fn find_dependents(&self, tables: &Tables) -> String {
-        let schema = schema(tables);
-        let (relations, routines) =
-            (literals(tables, objects::relations()), literals(tables, MYSQL_ROUTINES));
-        let select = |kind: &str, schema: &str, name: &str, catalog: &str, condition: String| {
-            format!(
-                "SELECT CONVERT(CONCAT({kind}, ' ', {schema}, '.', {name}) USING utf8mb4) AS name
-      FROM information_schema.{catalog}
-     WHERE {condition}"
-            )
-        };
-        let of_keys = format!(
-            "UNIQUE_CONSTRAINT_SCHEMA = {schema} AND REFERENCED_TABLE_NAME IN ({relations})"
-        );
-        let of_views = format!(
-            "{} AND NOT (TABLE_SCHEMA = {schema} AND TABLE_NAME IN ({}))",
-            uses_fence(tables, "TABLE_SCHEMA", "VIEW_DEFINITION"),
-            literals(tables, VIEWS)
-        );
-        let of_routines = format!(
-            "{} AND NOT (ROUTINE_SCHEMA = {schema} AND ROUTINE_NAME IN ({routines}))",
-            uses_fence(tables, "ROUTINE_SCHEMA", "ROUTINE_DEFINITION")
-        );
-        let of_triggers = format!(
-            "({} OR TRIGGER_SCHEMA = {schema} AND EVENT_OBJECT_TABLE IN ({relations})) AND NOT {}",
-            uses_fence(tables, "TRIGGER_SCHEMA", "ACTION_STATEMENT"),
-            is_own_trigger(tables)
-        );
-        let of_events = uses_fence(tables, "EVENT_SCHEMA", "EVENT_DEFINITION");
-        let key = "'a foreign key of table'";
-        [
-            select(key, "CONSTRAINT_SCHEMA", "TABLE_NAME", "REFERENTIAL_CONSTRAINTS", of_keys),
-            select("'view'", "TABLE_SCHEMA", "TABLE_NAME", "VIEWS", of_views),
-            select("'routine'", "ROUTINE_SCHEMA", "ROUTINE_NAME", "ROUTINES", of_routines),
-            select("'trigger'", "TRIGGER_SCHEMA", "TRIGGER_NAME", "TRIGGERS", of_triggers),
-            select("'event'", "EVENT_SCHEMA", "EVENT_NAME", "EVENTS", of_events),
-        ]
-        .join("\n    UNION ")
+        format!("{};\n{}", reveal_views(tables), dependents(tables))
     }
 
     fn removal(
@@ -143,6 +106,56 @@ impl Removal for My {
     }
 }
 
+/// The server records only foreign keys, so the text of everything else is searched.
+fn dependents(tables: &Tables) -> String {
+    let schema = schema(tables);
+    let (relations, routines) =
+        (literals(tables, objects::relations()), literals(tables, MYSQL_ROUTINES));
+    let select = |kind: &str, schema: &str, name: &str, catalog: &str, condition: String| {
+        format!(
+            "SELECT CONVERT(CONCAT({kind}, ' ', {schema}, '.', {name}) USING utf8mb4) AS name
+      FROM information_schema.{catalog}
+     WHERE {condition}"
+        )
+    };
+    let of_keys =
+        format!("UNIQUE_CONSTRAINT_SCHEMA = {schema} AND REFERENCED_TABLE_NAME IN ({relations})");
+    let of_views = format!(
+        "{} AND NOT (TABLE_SCHEMA = {schema} AND TABLE_NAME IN ({}))",
+        uses_fence(tables, "TABLE_SCHEMA", "VIEW_DEFINITION"),
+        literals(tables, VIEWS)
+    );
+    let of_routines = format!(
+        "{} AND NOT (ROUTINE_SCHEMA = {schema} AND ROUTINE_NAME IN ({routines}))",
+        uses_fence(tables, "ROUTINE_SCHEMA", "ROUTINE_DEFINITION")
+    );
+    let of_triggers = format!(
+        "({} OR TRIGGER_SCHEMA = {schema} AND EVENT_OBJECT_TABLE IN ({relations})) AND NOT {}",
+        uses_fence(tables, "TRIGGER_SCHEMA", "ACTION_STATEMENT"),
+        is_own_trigger(tables)
+    );
+    let of_events = uses_fence(tables, "EVENT_SCHEMA", "EVENT_DEFINITION");
+    let key = "'a foreign key of table'";
+    [
+        select(key, "CONSTRAINT_SCHEMA", "TABLE_NAME", "REFERENTIAL_CONSTRAINTS", of_keys),
+        select("'view'", "TABLE_SCHEMA", "TABLE_NAME", "VIEWS", of_views),
+        select("'routine'", "ROUTINE_SCHEMA", "ROUTINE_NAME", "ROUTINES", of_routines),
+        select("'trigger'", "TRIGGER_SCHEMA", "TRIGGER_NAME", "TRIGGERS", of_triggers),
+        select("'event'", "EVENT_SCHEMA", "EVENT_NAME", "EVENTS", of_events),
+    ]
+    .join("\n    UNION ")
+}
+
+/// MySQL 8.0.19 hides the text of another user's view until the session has run SHOW TABLES.
+fn reveal_views(tables: &Tables) -> String {
+    let from = match tables.parts().0 {
+        "" => String::new(),
+        quoted => format!(" FROM {quoted}"),
+    };
+    let show = format!("SHOW TABLES{from} WHERE FALSE");
+    format!("SET @fence_sql = IF({}, '{show}', 'DO 0');\n{EXECUTE}", has_leases(tables))
+}
+
 /// Fails with the first obstacle. Only a routine can SIGNAL on a condition, so this sets `sql_mode`
 /// to the message, which the server quotes in its error up to the first comma.
 fn check(tables: &Tables, triggers: Option<&[Trigger]>) -> String {
@@ -165,7 +178,8 @@ fn check(tables: &Tables, triggers: Option<&[Trigger]>) -> String {
         statements.push(obstacle(&message, format!("DUAL WHERE {}", lacks_privileges(tables))));
     }
     statements.extend([
-        obstacle("CONCAT(name, ' depends on it')", format!("({}) d", My.find_dependents(tables))),
+        reveal_views(tables),
+        obstacle("CONCAT(name, ' depends on it')", format!("({}) d", dependents(tables))),
         obstacle(
             "CONCAT('table ', table_name, ' is protected: use `fence uninstall --print`')",
             format!(

@@ -41,13 +41,20 @@ impl Setup for My {
         Format::read(conn, tables).await.map_err(not_verified)?.verify(tables)?;
         let name = tables.leases();
         let table = quoted_parts(&name);
-        if !self.relations(conn, tables).await.map_err(not_verified)?.iter().any(|it| it == LEASES)
-        {
+        let visible = self.relations(conn, tables).await.map_err(not_verified)?;
+        if !visible.iter().any(|it| it == LEASES) {
             return Ok(());
         }
         engine(conn, &name, &table, problems).await?;
         columns(conn, &name, &table, problems).await?;
-        keys(conn, &name, &table, is_mariadb, problems).await
+        keys(conn, &name, &table, is_mariadb, problems).await?;
+        // The check of privileges follows, and on MySQL 9.7 it fails for a view without a reason.
+        for (record, ..) in records(tables) {
+            if visible.iter().any(|it| tables.name(it) == record) {
+                engine(conn, &record, &quoted_parts(&record), problems).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn verify_use(
@@ -351,7 +358,7 @@ async fn writable(conn: &mut MySqlConnection, table: &str, columns: &str) -> Res
             }
         })?;
     }
-    engine(conn, table, &quoted_parts(table), &mut Problems::StopAtFirst).await
+    Ok(())
 }
 
 async fn rows(conn: &mut MySqlConnection, sql: String) -> Result<Vec<MySqlRow>, Error> {
