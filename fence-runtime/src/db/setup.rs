@@ -11,8 +11,8 @@ use crate::base::error::{Error, ErrorKind};
 /// Verifies the server and the tables.
 #[async_trait]
 pub trait Setup: Protection + Diagnostics + Distribution + Removal {
-    /// Checks the server, and the lease table if this login can see it. Reports each problem with
-    /// its fix. One that prevents further checks is returned instead.
+    /// Checks the server, and the tables that this login can see. Reports each problem with its
+    /// fix. One that prevents further checks is returned instead.
     async fn verify(
         &self,
         conn: &mut Conn,

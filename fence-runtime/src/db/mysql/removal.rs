@@ -146,14 +146,20 @@ fn dependents(tables: &Tables) -> String {
     .join("\n    UNION ")
 }
 
-/// MySQL 8.0.19 hides the text of another user's view until the session has run SHOW TABLES.
+/// MySQL 8.0.19 hides the text of another user's view until the session has run SHOW TABLES. That
+/// statement fails for a missing database.
 fn reveal_views(tables: &Tables) -> String {
     let from = match tables.parts().0 {
         "" => String::new(),
         quoted => format!(" FROM {quoted}"),
     };
     let show = format!("SHOW TABLES{from} WHERE FALSE");
-    format!("SET @fence_sql = IF({}, '{show}', 'DO 0');\n{EXECUTE}", has_leases(tables))
+    format!(
+        "SET @fence_sql = IF(VERSION() LIKE '8.0.%' AND EXISTS (
+    SELECT 1 FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}), '{show}', 'DO 0');
+{EXECUTE}",
+        schema(tables)
+    )
 }
 
 /// Fails with the first obstacle. Only a routine can SIGNAL on a condition, so this sets `sql_mode`

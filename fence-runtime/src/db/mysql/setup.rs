@@ -48,7 +48,8 @@ impl Setup for My {
         engine(conn, &name, &table, problems).await?;
         columns(conn, &name, &table, problems).await?;
         keys(conn, &name, &table, is_mariadb, problems).await?;
-        // The check of privileges follows, and on MySQL 9.7 it fails for a view without a reason.
+        // This precedes the check of privileges, whose EXPLAIN INSERT into a view fails with an
+        // internal error on MySQL 9.7.
         for (record, ..) in records(tables) {
             if visible.iter().any(|it| tables.name(it) == record) {
                 engine(conn, &record, &quoted_parts(&record), problems).await?;
