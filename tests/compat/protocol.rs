@@ -59,7 +59,7 @@ pub struct Job {
     pub max_attempts: u32,
     /// It commits the step `debit` first. Format 5 has no steps.
     pub has_step: bool,
-    /// It writes `early` and `late` through a fenced pool, and holds between them. Needs 0.10.0.
+    /// It writes `early` and `late` through a fenced pool, and holds between them.
     pub has_pool: bool,
     pub end: End,
 }

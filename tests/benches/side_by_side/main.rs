@@ -69,7 +69,7 @@ fn main() {
         let is_idle = has("idle");
         let has_replicas = has("replicas");
         if arguments.is_empty() {
-            arguments = vec!["ffc76806".to_owned(), WORKING_TREE.to_owned()];
+            arguments = vec!["34ec587b".to_owned(), WORKING_TREE.to_owned()];
         }
         if is_idle {
             return idle::compare(PostgresDb::open().await, &arguments).await;

@@ -78,7 +78,7 @@ fn migrate_beside_a_run(world: &mut World, first: &mut Service, second: &mut Ser
     world.pass(DAY);
     hold(world, first, "in-flight");
     if second.format == TREE {
-        // Makes the migration of the previous day run again.
+        // Makes the latest migration run again.
         world.sql("DELETE FROM fenced_job_migrations WHERE version > 10");
     }
     *second = world.start(second.format);

@@ -17,9 +17,9 @@ use crate::{
 };
 
 /// The `service` of the last release. Those of formats 5 and 6 have their format's number.
-pub const RELEASE: u8 = 9;
+pub const RELEASE: u8 = 10;
 /// The `service` of the working tree.
-pub const TREE: u8 = 10;
+pub const TREE: u8 = 11;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;

@@ -30,11 +30,11 @@ use crate::{
     protocol::{Action, Command, Job, Kind},
 };
 
-/// Shows which build has written a row. The last release is 9 and the working tree 10, whatever
+/// Shows which build has written a row. The last release is 10 and the working tree 11, whatever
 /// their formats.
 const FORMAT: u8 = cfg_select! {
-    feature = "tree" => 10,
-    feature = "release" => 9,
+    feature = "tree" => 11,
+    feature = "release" => 10,
     feature = "format-6" => 6,
     _ => 5,
 };
@@ -64,13 +64,13 @@ fn scheduler<DB: Backend>(fence: &Fence<DB>) -> Scheduler<'static, DB> {
 struct Replica<DB: Backend> {
     fence: Fence<DB>,
     /// The scheduler between two commands.
-    #[cfg(feature = "tree")]
+    #[cfg(feature = "release")]
     idle: Option<Stepped<'static>>,
-    #[cfg(feature = "tree")]
+    #[cfg(feature = "release")]
     working: Option<JoinHandle<Stepped<'static>>>,
-    #[cfg(not(feature = "tree"))]
+    #[cfg(not(feature = "release"))]
     idle: Option<Stepped<'static, DB>>,
-    #[cfg(not(feature = "tree"))]
+    #[cfg(not(feature = "release"))]
     working: Option<JoinHandle<Stepped<'static, DB>>>,
 }
 
@@ -210,7 +210,7 @@ where
         }
         Command::Start { migrate } => {
             let builder = Fence::builder(pool.clone()).holder(format!("format {FORMAT}"));
-            #[cfg(feature = "tree")]
+            #[cfg(feature = "release")]
             let builder = builder.isolation(fence_runtime::Isolation::ReadCommitted);
             let builder = builder.response_timeout(TIMEOUT).fenced_connections(2);
             let builder = builder.history(Duration::from_hours(24 * 365 * 100));

@@ -22,8 +22,6 @@ async fn after_a_period<D: Settable>(db: D, work: &Work) -> Service<D> {
 
 async fn a_job_with_catch_up_gets_no_extra_run<D: Settable>(db: D) {
     let service = after_a_period(db, &daily().catch_up(3)).await;
-    // As release 0.10.0 has stored it.
-    service.db.sql("UPDATE fenced_job_schedules SET allows_extra_runs = 1").await;
     let error = service.admin.trigger(&lease(), None, "again").await.unwrap_err().to_string();
     assert!(error.contains("has no extra runs") && error.contains("`rerun`"), "{error}");
     assert_eq!(service.db.int(REQUESTS).await, 0);

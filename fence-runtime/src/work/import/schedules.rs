@@ -170,7 +170,7 @@ fn set_options(row: &mut ScheduleRow, Name { state, checkpoint, .. }: &Name<'_>)
         (Some(_), None) => (JobState::Active, None),
     };
     (row.state_since, row.retired_at) = (state.updated_at, checkpoint.retired_at);
-    (row.required, row.allows_extra_runs) = (checkpoint.required > 0, checkpoint.required < 2);
+    row.required = checkpoint.required > 0;
     // The old rows lack `catch_up`. The next plan stores it, and reads every open occurrence.
     let open = checkpoint.entries.iter().position(|it| it.status == Status::Open);
     row.catch_up = open.map_or(0, |first| (checkpoint.entries.len() - first - 1) as i64);

@@ -81,7 +81,7 @@ pub(crate) struct ScheduleRow {
 
     pub(crate) schedule: Option<String>,
     pub(crate) required: bool,
-    /// The opposite of `required`. Only release 0.10.0 and earlier ones read it.
+    /// Nothing reads it, but a new row needs a value.
     pub(crate) allows_extra_runs: bool,
     pub(crate) catch_up: i64,
     pub(crate) max_attempts: Option<i64>,
@@ -202,7 +202,6 @@ impl ScheduleRow {
             schedule_id,
             job: job.to_owned(),
             state_since: now,
-            allows_extra_runs: true,
             registered_at: Some(now),
             on_track_at: now,
             updated_at: now,

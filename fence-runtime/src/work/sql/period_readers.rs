@@ -14,8 +14,7 @@ statements! {
     /// The new version makes every plan outdated that was made without this.
     REVISE_READER = "
         UPDATE {schedules} SET version = $new_version, updated_at = {now},
-            required = CASE WHEN $required = 1 THEN 1 ELSE required END,
-            allows_extra_runs = CASE WHEN $required = 1 THEN 0 ELSE allows_extra_runs END
+            required = CASE WHEN $required = 1 THEN 1 ELSE required END
         WHERE lease_name = $lease AND schedule_id = $schedule_id";
 
     ADD_READER = "
