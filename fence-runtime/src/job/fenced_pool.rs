@@ -50,11 +50,4 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     pub fn attach_sql(&self) -> Result<String, Error> {
         fenced_pool::slot::attach_sql(&self.shared, self.run(), &self.pool)
     }
-
-    /// Call it after the closure of a completion, which closes the fenced pool.
-    pub(super) async fn before_completion(&self) {
-        if let Some(pool) = self.pool.get() {
-            fenced_pool::ending::before_completion(pool).await;
-        }
-    }
 }

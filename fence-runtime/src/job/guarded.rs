@@ -83,9 +83,6 @@ impl<L> FenceCtx<Postgres, L> {
                 Ok(_) => Closure::Succeeded,
                 Err(error) => Closure::Failed(error_line(error, LONGEST_NOTE)),
             };
-            if progress == Progress::Completed {
-                self.before_completion().await;
-            }
             lent.settle(closure).await?;
             done
         }

@@ -35,7 +35,7 @@ pub(crate) fn check<'a>(
                 .await
                 .map_err(|error| run.id.named_in(error))?;
             let loss = shared.seen.read_loss(&run.id, rows.first());
-            if loss.is_some() {
+            if loss.is_some() || run.lease.is_released() {
                 check_completion(run)?;
             }
             match (loss, run.lease.deadline()) {
@@ -78,20 +78,20 @@ pub(crate) fn store_progress<'a>(
             id.clone(),
             first_line(hide_credentials(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE),
         );
+        // A run with a fenced pool can still hold its lease then.
+        let is_completed = run.lease.is_released();
         let noted = shared
             .run_query("the progress note could not be stored", note, |link, (id, text)| {
                 Box::pin(leases::set_progress(link, id, text))
             })
             .await
             .map_err(|error| id.named_in(error))?;
-        match noted {
-            true => Ok(()),
-            // `check` reads the lease's row, which shows the cause.
-            false => match check(shared, run).await {
-                Ok(_) => Err(lose(run, Loss::Expired)),
-                Err(error) => Err(error),
-            },
+        if noted && !is_completed {
+            return Ok(());
         }
+        // `check` reads the lease's row, which shows the cause.
+        check(shared, run).await?;
+        Err(lose(run, Loss::Expired))
     })
 }
 

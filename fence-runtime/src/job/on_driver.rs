@@ -174,9 +174,6 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         inspection.cancel();
         let (error, reason) = match done.map(closing) {
             Ok(Ok((value, lease))) => {
-                if matches!(lease, LeaseAfter::Released) {
-                    ctx.before_completion().await;
-                }
                 let commit = Commit::send(lifecycle, tx, lease).await;
                 lent.give_back(&commit.end);
                 commit.outcome().await?;

@@ -32,9 +32,6 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
         let closure = tx.inner.closure();
         let error = match closure.scope(body(&mut tx)).await.map(closing) {
             Ok(Ok((value, lease))) => {
-                if matches!(lease, LeaseAfter::Released) {
-                    self.before_completion().await;
-                }
                 tx.commit_and(lease).await?;
                 return Ok(value);
             }

@@ -130,7 +130,7 @@ pub(crate) async fn execute<J: FencedJob>(
     let span = shared.telemetry.fence_span();
     let end = driven.end();
     let ending = async {
-        fenced_pool::ending::close(&ctx.pool, end).await;
+        let end = fenced_pool::ending::close(&ctx.pool, end).await;
         conclude(shared, &run, end).await
     };
     let (verdict, record_error) = run.with_polls_noted(ending).instrument(span.clone()).await;

@@ -161,8 +161,7 @@ pub async fn report<D: TestDb>(ctx: &FenceCtx<D::Db>, app: &'static App<D>) -> R
     Ok(())
 }
 
-/// An existing helper on the fenced pool. Every second run ends with `ctx.complete`, which frees
-/// the lease before the pool's sessions are closed.
+/// An existing helper on the fenced pool. Every second run ends with `ctx.complete`.
 #[fenced_job(lease = "sync", every = "1s", required = true, catch_up = 100, fenced_pool = true)]
 pub async fn sync<D: TestDb>(ctx: &FenceCtx<D::Db>, app: &'static App<D>) -> Result<()> {
     let period = period_columns::<D, _>(ctx)?;

@@ -18,7 +18,7 @@ use crate::{
     },
     lease::{
         keeper::timer::{Stopwatch, Timer},
-        state::lease_query::run_query,
+        state::{active_run::Run, lease_query::run_query, shared::FenceState},
     },
 };
 
@@ -70,7 +70,21 @@ impl Progress {
     }
 }
 
-impl Drain<'_> {
+impl<'a> Drain<'a> {
+    /// A drain that stops if `run` no longer owns the lease.
+    pub(super) fn of_run(shared: &'a FenceState, run: &'a Run, grace_period: Duration) -> Self {
+        Self {
+            connections: &shared.connections,
+            tables: &shared.tables,
+            timer: shared.keeper.timer(),
+            lease: &run.id.name,
+            owner: run.id.owner.to_string(),
+            grace_period,
+            whose: "this run's",
+            failed: "the run could not end the sessions of its fenced pool",
+        }
+    }
+
     /// Sends rounds until no session is left. The timeout starts after the first one, so that a
     /// slow query, as in a full pooler, does not fail the drain of a lease that has no sessions.
     pub(crate) async fn run(self, timeout: Duration) -> Result<Drained, Error> {

@@ -12,9 +12,7 @@ pub(crate) mod own_sqlx;
 pub(crate) mod run;
 mod session;
 pub(crate) mod slot;
-pub(crate) mod tasks;
-
-use std::time::Duration;
+mod tasks;
 
 use crate::{
     base::error::{Error, ErrorKind},
@@ -23,8 +21,6 @@ use crate::{
 };
 
 const TARGET: &str = "fence_runtime::fenced_pool";
-/// How often a closing pool looks for connections that are on their way back to it.
-const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The database's SQL for markers, or why this fence cannot have a fenced pool.
 pub(crate) fn supported(shared: &FenceState) -> Result<MarkerSql, Error> {

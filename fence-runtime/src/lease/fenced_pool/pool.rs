@@ -14,7 +14,7 @@ use std::{
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use tokio::{
     sync::{oneshot, watch},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 use super::{
@@ -33,13 +33,15 @@ use crate::{
     },
     db::connection::timeout::with_timeout,
     lease::{
-        fenced_pool::{RETURN_POLL_INTERVAL, session::Sessions, slot::RunPool},
+        fenced_pool::{session::Sessions, slot::RunPool},
         state::shared::database_error,
     },
 };
 
 /// How often the pool takes over the service's connect options, such as a new password.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon a closing pool looks again for connections that are on their way back to it.
+const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An acquire that is already connecting does not notice that its pool is closed, and retries a
 /// rejected session until its timeout. With this as its database, its next login fails instead.
@@ -57,8 +59,10 @@ struct OpenPool<S: Source> {
     sessions: Arc<Sessions>,
     /// Passes the idle connections to the task that closes them. `None` once the pool is closed.
     closer: Mutex<Option<oneshot::Sender<Vec<Conn<S>>>>>,
-    /// That task drops the receiver when the run need no longer wait for it.
+    /// That task drops the receiver when it ends.
     task: watch::Sender<()>,
+    /// The pool's hook owns the receiver, so that is dropped with the pool.
+    hook: watch::Sender<()>,
 }
 
 /// Builds a pool and checks its hooks.
@@ -77,9 +81,11 @@ impl<S: Source> OpenPool<S> {
         let options = source.connect_options();
         let hook_source = source.clone();
         let hook_sessions = sessions.clone();
+        let (hook, in_hook) = watch::channel(());
         let parent = parent::<S>(size, &options);
         let pool = resized(&source, parent.clone())
             .after_connect(move |conn, _| {
+                let _owned = &in_hook;
                 Box::pin(open_session(hook_source.clone(), hook_sessions.clone(), conn))
             })
             .connect_lazy_with(options);
@@ -89,13 +95,10 @@ impl<S: Source> OpenPool<S> {
         let (task, is_running) = watch::channel(());
         let maintained = maintain(source, handle.clone(), sessions.clone(), idle);
         tokio::spawn(async move {
-            let pool = maintained.await;
+            maintained.await;
             drop(is_running);
-            if let Some(pool) = pool {
-                close_late(pool).await;
-            }
         });
-        (Self { handle, parent, sessions, closer: Mutex::new(Some(closer)), task }, pool)
+        (Self { handle, parent, sessions, closer: Mutex::new(Some(closer)), task, hook }, pool)
     }
 
     /// Gives up the run's handle, and returns the event of the pool's drop or close. `None`: a
@@ -105,10 +108,7 @@ impl<S: Source> OpenPool<S> {
         let mut handle = lock(&self.handle);
         let pool = handle.as_ref().unwrap_or(&self.parent);
         let ended = pool.close_event();
-        if handle.is_none() || pool.is_closed() {
-            return Some(ended);
-        }
-        if is_in_use(pool) {
+        if !pool.is_closed() && is_in_use(pool) {
             return None;
         }
         // The drop of the pool would abort its idle connections, so they are closed first.
@@ -159,24 +159,19 @@ impl<S: Source> RunPool for OpenPool<S> {
         lock(&self.handle).clone().map(|pool| Box::new(pool) as Box<dyn Any>)
     }
 
-    fn is_in_use(&self) -> bool {
-        lock(&self.handle).as_ref().is_some_and(is_in_use)
-    }
-
-    fn is_closed(&self) -> bool {
-        lock(&self.handle).as_ref().unwrap_or(&self.parent).is_closed()
-    }
-
-    fn unused(&self) -> BoxFuture<'_, ()> {
-        let unused = async {
+    fn closed_or_dropped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
             loop {
                 match self.let_go() {
                     Some(ended) => return ended.await,
                     None => self.sessions.shared.keeper.timer().sleep(RETURN_POLL_INTERVAL).await,
                 }
             }
-        };
-        unused.boxed()
+        })
+    }
+
+    fn dropped(&self) -> BoxFuture<'_, ()> {
+        self.hook.closed().boxed()
     }
 
     fn close(&self) {
@@ -194,7 +189,7 @@ impl<S: Source> RunPool for OpenPool<S> {
         let _ = closer.send(idle);
     }
 
-    fn closed(&self) -> BoxFuture<'_, ()> {
+    fn disconnected(&self) -> BoxFuture<'_, ()> {
         self.task.closed().boxed()
     }
 }
@@ -206,13 +201,12 @@ impl<S: Source> Drop for OpenPool<S> {
 }
 
 /// Updates the pool's connect options until the pool is closed, and then closes its connections.
-/// Returns the pool if that has not finished in time.
 async fn maintain<S: Source>(
     source: S,
     handle: Handle<S::Db>,
     sessions: Arc<Sessions>,
     mut idle: oneshot::Receiver<Vec<Conn<S>>>,
-) -> Option<Pool<S::Db>> {
+) {
     let idle = loop {
         if let Ok(idle) = timeout(UPDATE_INTERVAL, &mut idle).await {
             break idle.unwrap_or_default();
@@ -229,26 +223,15 @@ async fn maintain<S: Source>(
         let options = (*pool.connect_options()).clone();
         pool.set_connect_options(S::with_database(options, CLOSED));
     }
+    join_all(idle.into_iter().map(close)).await;
 
-    let timer = sessions.shared.keeper.timer();
-    let closed = async {
-        join_all(idle.into_iter().map(close)).await;
-        let Some(pool) = &pool else { return };
-        // sqlx returns a connection in a task. One that was on its way becomes idle even now.
-        while is_in_use(pool) {
-            timer.sleep(RETURN_POLL_INTERVAL).await;
-        }
-        pool.close().await;
-    };
-    let is_late = timer.timeout(DISCONNECT_TIMEOUT, closed).await.is_none();
-    pool.filter(|_| is_late)
-}
-
-/// A connection that a task still holds closes when it is dropped, or by the next drain. One that
-/// returns slowly, as after a dropped query, would stay open as long as any clone of the pool.
-async fn close_late<D: Database>(pool: Pool<D>) {
+    // A connection that a task still holds closes when it is dropped, or by the next drain. One
+    // that was on its way back becomes idle even now, and would stay open as long as any clone.
+    let Some(pool) = pool else { return };
+    let mut delay = RETURN_POLL_INTERVAL;
     while is_in_use(&pool) {
-        sleep(UPDATE_INTERVAL).await;
+        sessions.shared.keeper.timer().sleep(delay).await;
+        delay = (delay * 2).min(UPDATE_INTERVAL);
     }
     let _ = timeout(DISCONNECT_TIMEOUT, pool.close()).await;
 }

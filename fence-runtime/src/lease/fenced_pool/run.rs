@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// The previous run closes its pool after its completion has released the lease, and the server
-/// needs a moment to end those sessions. That needs neither a privilege nor a warning.
+/// The previous run has just closed its pool, and the server needs a moment to end those sessions.
+/// That needs neither a privilege nor a warning.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// MySQL took 24 s to roll back 300,000 rows.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -52,14 +52,9 @@ pub(crate) fn drain<'a>(
             run.state.apply(Event::PoolEnabled);
         }
         let drain = Drain {
-            connections: &shared.connections,
-            tables: &shared.tables,
-            timer: shared.keeper.timer(),
-            lease: &run.id.name,
-            owner: run.id.owner.to_string(),
-            grace_period: GRACE_PERIOD,
             whose: "an earlier run's",
             failed: "an earlier run's fenced pool may still write, so the job was not started",
+            ..Drain::of_run(shared, run, GRACE_PERIOD)
         };
         let drained =
             match select(pin!(drain.run(DRAIN_TIMEOUT)), pin!(interruption(shared, run))).await {

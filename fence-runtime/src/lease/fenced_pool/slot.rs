@@ -11,8 +11,9 @@ use std::{
 };
 
 use futures_util::future::{self, BoxFuture, Either, FutureExt, WeakShared, select};
+use tokio::sync::OnceCell;
 
-use super::{ending::close_at_lease_end, session::Sessions, supported};
+use super::{ending::close_after_loss, session::Sessions, supported, tasks::WaitEnd};
 use crate::{
     base::error::{Error, ErrorKind},
     db::markers::{self, MarkerSql},
@@ -26,22 +27,21 @@ const MAX_POOLS: usize = 16;
 /// A run's pool, of either version of sqlx. Dropping it closes the pool, although the job's tasks
 /// may still have clones of that.
 pub(super) trait RunPool: Send + Sync {
-    /// The `Pool` that the job gets. `None` once [`unused`](Self::unused) has given it up.
+    /// The `Pool` that the job gets. `None` once the run has given it up.
     fn handle(&self) -> Option<Box<dyn Any>>;
 
-    fn is_in_use(&self) -> bool;
-
-    fn is_closed(&self) -> bool;
-
-    /// Resolves when the job's last clone of the pool is dropped or closed. To see that, the run
+    /// Resolves when the job closes the pool, or drops its last clone. To see the drop, the run
     /// gives up its own handle, after which only a drain can end the pool's sessions.
-    fn unused(&self) -> BoxFuture<'_, ()>;
+    fn closed_or_dropped(&self) -> BoxFuture<'_, ()>;
+
+    /// Resolves when no handle, clone or connection of the pool is left.
+    fn dropped(&self) -> BoxFuture<'_, ()>;
 
     /// Makes new acquires fail at once. It does not block, and works on any thread.
     fn close(&self);
 
-    /// Resolves after a [`close`](Self::close), once the connections are closed or have timed out.
-    fn closed(&self) -> BoxFuture<'_, ()>;
+    /// Resolves after a [`close`](Self::close), once every connection is closed.
+    fn disconnected(&self) -> BoxFuture<'_, ()>;
 }
 
 /// Builds a run's pool and checks it.
@@ -61,6 +61,7 @@ pub(super) enum SourceId {
 }
 
 /// Where a context keeps its pools.
+#[derive(Default)]
 pub(crate) struct PoolSlot {
     /// Empty until the job has asked for a pool.
     pools: OnceLock<Arc<RunPools>>,
@@ -69,9 +70,11 @@ pub(crate) struct PoolSlot {
 }
 
 pub(crate) struct RunPools {
-    pub(super) shared: Arc<FenceState>,
+    pub(crate) shared: Arc<FenceState>,
     pub(super) run: Arc<Run>,
     entries: Mutex<HashMap<SourceId, Entry>>,
+    /// Set once the run has waited for the job's tasks, and has closed the pools.
+    pub(super) wait_end: OnceCell<WaitEnd>,
 }
 
 enum Entry {
@@ -83,10 +86,6 @@ enum Entry {
 }
 
 impl PoolSlot {
-    pub(crate) fn new() -> Self {
-        Self { pools: OnceLock::new(), may_have_sessions: false.into() }
-    }
-
     pub(super) fn may_have_sessions(&self) -> bool {
         self.may_have_sessions.load(SeqCst)
     }
@@ -106,8 +105,14 @@ pub(super) async fn get_or_open<Pool: 'static>(
 ) -> Result<Pool, Error> {
     let sql = admit(shared, run, slot)?;
     let pools = slot.pools.get_or_init(|| {
-        Arc::new(RunPools { shared: shared.clone(), run: run.clone(), entries: Mutex::default() })
+        Arc::new(RunPools {
+            shared: shared.clone(),
+            run: run.clone(),
+            entries: Mutex::default(),
+            wait_end: OnceCell::new(),
+        })
     });
+    run.pools.get_or_init(|| Arc::<RunPools>::downgrade(pools));
     let attempt = pools.attempt(source, || open(Sessions::new(shared, run, sql)))?;
     let opened = attempt.await;
     check_lease(run)?;
@@ -152,10 +157,10 @@ impl RunPools {
             return kept.clone();
         }
         entries.insert(source, Entry::Open(new.clone()));
-        // The callback takes this lock, and runs at once if the lease has ended.
+        // The callback takes this lock, and runs at once if the lease is lost.
         drop(entries);
         let pools = Arc::downgrade(self);
-        self.run.state.on_lease_end(Box::new(move || close_at_lease_end(&pools)));
+        self.run.state.on_loss(Box::new(move || close_after_loss(&pools)));
         new
     }
 
@@ -168,17 +173,15 @@ impl RunPools {
         open.collect()
     }
 
-    pub(super) fn is_in_use(&self) -> bool {
-        self.open_pools().iter().any(|pool| pool.is_in_use())
-    }
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.open_pools().iter().all(|pool| pool.is_closed())
-    }
-
-    pub(super) async fn unused(&self) {
+    pub(super) async fn closed_or_dropped(&self) {
         for pool in self.open_pools() {
-            pool.unused().await;
+            pool.closed_or_dropped().await;
+        }
+    }
+
+    pub(super) async fn dropped(&self) {
+        for pool in self.open_pools() {
+            pool.dropped().await;
         }
     }
 
@@ -193,9 +196,9 @@ impl RunPools {
         }
     }
 
-    pub(super) async fn closed(&self) {
+    pub(super) async fn disconnected(&self) {
         for pool in self.open_pools() {
-            pool.closed().await;
+            pool.disconnected().await;
         }
     }
 }
@@ -237,9 +240,8 @@ fn admit(shared: &FenceState, run: &Run, slot: &PoolSlot) -> Result<MarkerSql, E
 }
 
 fn check_lease(run: &Run) -> Result<(), Error> {
-    if run.lease.is_released() {
-        let message = "`ctx.complete` has released the lease, so the job can open no session. Call \
-                       `ctx.complete` last";
+    if run.lease.is_releasing() {
+        let message = "the job can get no fenced pool after `ctx.complete`, so call that last";
         return Err(run.id.error(ErrorKind::Completed, message));
     }
     run.lease

@@ -49,12 +49,15 @@ struct Clock {
     /// The number of [`Suspension`]s.
     suspensions: usize,
     last_poll: Instant,
+    has_job_ended: bool,
 }
 
 impl HeldLease {
     pub(crate) fn new(grant: Grant, info: &RunInfo, run: Arc<SharedState>) -> Self {
         let Grant { id, settings, path, sent, remaining, has_lost_acquire } = grant;
         let deadline = deadline(sent, remaining, &settings);
+        let clock =
+            Clock { deadline, suspensions: 0, last_poll: Instant::now(), has_job_ended: false };
         Self {
             id,
             settings,
@@ -63,7 +66,7 @@ impl HeldLease {
             other_names: info.other_names.clone(),
             has_lost_acquire,
             started: sent,
-            clock: Mutex::new(Clock { deadline, suspensions: 0, last_poll: Instant::now() }),
+            clock: Mutex::new(clock),
             run,
         }
     }
@@ -103,9 +106,14 @@ impl HeldLease {
         self.started.checked_add(self.settings.max_runtime?)
     }
 
-    /// The same, but also `None` if the job is releasing the lease.
+    /// The same, but also `None` if the job has ended or is releasing the lease.
     pub(super) fn end_of_runtime(&self) -> Option<Instant> {
-        self.runtime_deadline().filter(|_| !self.is_releasing())
+        self.runtime_deadline().filter(|_| !self.is_releasing() && !self.clock().has_job_ended)
+    }
+
+    /// The job has ended. The wait for its tasks has a timeout of its own.
+    pub(crate) fn lift_max_runtime(&self) {
+        self.clock().has_job_ended = true;
     }
 
     /// Set once `max_runtime` has passed, whether or not the keeper has noticed yet.
@@ -130,12 +138,17 @@ impl HeldLease {
         self.run.read(RunState::loss)
     }
 
-    /// The run has released the lease itself, with its completion.
+    /// The run's completion has committed. That commit or its follow-up releases the lease.
     pub(crate) fn is_released(&self) -> bool {
         self.run.read(RunState::is_completed)
     }
 
-    /// The same, or that release is pending.
+    /// With a fenced pool, that follow-up waits for the job's tasks, which need the lease.
+    pub(super) fn needs_renewal(&self) -> bool {
+        self.run.read(|state| !state.is_completed() || !state.is_settled())
+    }
+
+    /// The run's completion has committed, or its COMMIT is pending.
     pub(crate) fn is_releasing(&self) -> bool {
         self.run.read(RunState::is_completing)
     }

@@ -148,7 +148,7 @@ impl Roster {
                 // A refused transaction, or `ctx.check()`, has noticed before the keeper.
                 Some(loss) => self.lose(owner, loss),
                 // Its job has released it, and still runs.
-                None if entry.lease.is_released() => {}
+                None if !entry.lease.needs_renewal() => {}
                 None => batch.push(entry.lease.clone()),
             }
         }

@@ -31,7 +31,7 @@ pub(crate) struct SharedState {
     /// For a loss or a pause. Every job waits on this, so transactions must not wake it.
     interrupted: Notify,
     retired: Notify,
-    on_lease_end: OnceLock<Callback>,
+    on_loss: OnceLock<Callback>,
     lease: LeaseName,
     token: FenceToken,
     job: Arc<str>,
@@ -44,7 +44,7 @@ impl SharedState {
             state: Mutex::new(RunState::new(info.work_key.is_some())),
             interrupted: Notify::new(),
             retired: Notify::new(),
-            on_lease_end: OnceLock::new(),
+            on_loss: OnceLock::new(),
             lease: id.name.clone(),
             token: id.token,
             job: info.job.clone(),
@@ -76,11 +76,11 @@ impl SharedState {
         self.retired.notify_waiters();
     }
 
-    /// Calls `callback` when the lease is lost or the work is completed, or now if that has already
-    /// happened. It may be called again. Only a run's first callback is kept.
-    pub(crate) fn on_lease_end(&self, callback: Callback) {
-        let callback = self.on_lease_end.get_or_init(|| callback);
-        if self.read(|state| state.loss().is_some() || state.is_completed()) {
+    /// Calls `callback` when the lease is lost, or now if it already is. It may be called again.
+    /// Only a run's first callback is kept.
+    pub(crate) fn on_loss(&self, callback: Callback) {
+        let callback = self.on_loss.get_or_init(|| callback);
+        if self.read(|state| state.loss().is_some()) {
             callback();
         }
     }
@@ -120,13 +120,11 @@ impl SharedState {
     fn announce(&self, notice: Notice) {
         let Self { lease, token, .. } = self;
         let job = &*self.job;
-        if matches!(notice, Notice::Lost(_) | Notice::Completed)
-            && let Some(callback) = self.on_lease_end.get()
-        {
-            callback();
-        }
         match notice {
             Notice::Lost(loss) => {
+                if let Some(callback) = self.on_loss.get() {
+                    callback();
+                }
                 // Giving way to a newer generation is normal.
                 if loss != Loss::Outdated {
                     self.telemetry.lease_lost(&self.job);

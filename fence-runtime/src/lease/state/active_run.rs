@@ -1,16 +1,17 @@
 //! A run that has acquired its lease, as its context, its transactions and its caller share it.
 
 use std::sync::{
-    Arc, OnceLock,
+    Arc, OnceLock, Weak,
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
+use futures_util::future::BoxFuture;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
 };
 
-use super::workers::OwnCommits;
+use super::{shared::FenceState, workers::OwnCommits};
 use crate::{
     base::{
         model::run_info::RunInfo,
@@ -34,6 +35,8 @@ pub(crate) struct Run {
     pub(crate) has_earlier_steps: bool,
     /// An earlier run may have left sessions of a fenced pool.
     pub(crate) may_follow_sessions: bool,
+    /// Set once the job has asked for a fenced pool. Its context owns the pools.
+    pub(crate) pools: OnceLock<Weak<dyn Pools>>,
     pub(crate) lease: Arc<HeldLease>,
     pub(crate) state: Arc<SharedState>,
     pub(crate) commits: OwnCommits,
@@ -67,6 +70,7 @@ impl Run {
         Self {
             has_earlier_steps: false,
             may_follow_sessions: false,
+            pools: OnceLock::new(),
             id,
             info,
             reporting,
@@ -144,4 +148,12 @@ impl Drop for Holding {
     fn drop(&mut self) {
         self.keeper.release(&self.run.lease, self.ending.take(), None);
     }
+}
+
+/// A run's fenced pools, as its completion uses them.
+pub(crate) trait Pools: Send + Sync {
+    fn fence(&self) -> Arc<FenceState>;
+
+    /// Returns at once. Runs the lease's `release` when the job's tasks have finished.
+    fn release_after_tasks(self: Arc<Self>, release: BoxFuture<'static, ()>);
 }

@@ -1,7 +1,6 @@
 //! State that all handles of one fence, or all parts of one run, share.
 
 pub(crate) mod active_run;
-pub(crate) mod expired_waits;
 #[cfg(feature = "testing")]
 pub(crate) mod injector;
 mod job_names;

@@ -70,7 +70,6 @@ pub(crate) struct FenceState {
     pub(crate) history: Option<Duration>,
     /// The warnings that were logged, each with its job.
     pub(crate) advised: Mutex<HashSet<(Advice, Arc<str>)>>,
-    pub(crate) expired_waits: super::expired_waits::ExpiredWaits,
     /// The `on_given_up` hooks of the fence's schedulers.
     pub(crate) hooks: Mutex<Vec<Weak<Hook>>>,
 }
@@ -80,7 +79,6 @@ pub(crate) struct FenceState {
 pub(crate) enum Advice {
     LateRename,
     EarlierHolder,
-    AwaitTasks,
     DoneItems { list: usize },
 }
 

@@ -97,7 +97,7 @@ pub(crate) fn refused(id: &Identity, refusal: Refusal) -> Error {
     match refusal {
         Refusal::Completed => id.error(
             ErrorKind::Completed,
-            "`ctx.complete` has released the lease, so this call wrote nothing. Call \
+            "`ctx.complete` has committed, so this call wrote nothing. Call \
              `ctx.complete` once and last, and make earlier writes with `ctx.transaction`",
         ),
         Refusal::Completing => id.error(

@@ -2,7 +2,11 @@
 //!
 //! Above READ COMMITTED, PostgreSQL and MariaDB reject an update of a row that has changed since
 //! the transaction's snapshot. Renewals change the lease's row, and concurrent steps the work's.
+//! And a run with a fenced pool must keep its lease after its completion, for the job's tasks.
+//!
 //! The record of the step or completion stays in the job's commit, so a crash repeats nothing.
+
+use std::sync::Weak;
 
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::timeout;
@@ -12,25 +16,39 @@ use super::receipts::until_known;
 use crate::{
     base::limits::RUN_RELEASE_TIMEOUT,
     db::{Dialect, Identity, Isolation, LeaseAfter, List, Opening, Values, done, leases},
-    lease::state::shared::FenceState,
+    lease::{
+        run_state::Progress,
+        state::{active_run::Run, shared::FenceState},
+    },
 };
 
 /// Log filters name this target, so it does not follow the module path.
 const TARGET: &str = "fence_runtime::tx::guard";
 
-/// Takes the updates out of a commit whose isolation level could reject them.
+/// Takes the updates out of a commit that must not make them.
 pub(super) fn take(
     dialect: Dialect,
     lease: &mut LeaseAfter,
-    id: &Identity,
+    run: &Run,
     opening: &Opening,
 ) -> Option<List> {
     let has_snapshot = opening.isolation != Isolation::ReadCommitted && !dialect.has_one_writer();
-    if has_snapshot { lease.take_updates(id, opening.isolation) } else { None }
+    let keeps_lease = matches!(lease, LeaseAfter::Released) && run.pools.get().is_some();
+    if has_snapshot || keeps_lease { lease.take_updates(&run.id, opening.isolation) } else { None }
+}
+
+/// Follows a commit with this `progress`. The release after a completion waits for a fenced pool.
+pub(super) async fn write(shared: &FenceState, run: &Run, progress: Progress, updates: List) {
+    let pools = run.pools.get().filter(|_| progress == Progress::Completed);
+    let Some(pools) = pools.and_then(Weak::upgrade) else {
+        return write_now(shared, &run.id, updates).await;
+    };
+    let (shared, id) = (pools.fence(), run.id.clone());
+    pools.release_after_tasks(Box::pin(async move { write_now(&shared, &id, updates).await }));
 }
 
 /// Retries through a short outage, so the updates must be safe to repeat.
-pub(super) async fn write(shared: &FenceState, id: &Identity, updates: List) {
+async fn write_now(shared: &FenceState, id: &Identity, updates: List) {
     let failed = "the run's status could not be updated";
     let write = || {
         let written =
@@ -52,10 +70,11 @@ pub(super) async fn write(shared: &FenceState, id: &Identity, updates: List) {
 /// as a commit at READ COMMITTED. Otherwise the run's release records the unknown outcome.
 pub(super) async fn write_if_completed(
     shared: &FenceState,
-    id: &Identity,
+    run: &Run,
     session: &Values,
     updates: &List,
 ) {
+    let id = &run.id;
     let look_up = || {
         let args = (id.clone(), session.clone());
         shared.run_query("the completion could not be read", args, |link, (id, session)| {
@@ -63,6 +82,6 @@ pub(super) async fn write_if_completed(
         })
     };
     if let Ok(Ok(true)) = timeout(RUN_RELEASE_TIMEOUT, until_known(id, look_up).boxed()).await {
-        write(shared, id, updates.clone()).await;
+        write(shared, run, Progress::Completed, updates.clone()).await;
     }
 }

@@ -243,7 +243,7 @@ impl Pending {
         self.ticket.end(TxEnd::Committed(self.progress));
         if self.progress == Progress::Completed {
             let release = guard::release(&run.id, late_error.as_deref());
-            follow_up::write(&self.shared, &run.id, release).await;
+            follow_up::write(&self.shared, run, self.progress, release).await;
         }
     }
 }

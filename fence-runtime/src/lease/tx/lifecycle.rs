@@ -134,7 +134,7 @@ impl FencedTransaction {
         }
         let run = self.run().clone();
         let idle = self.idle_for_too_long();
-        let updates = follow_up::take(dialect, &mut lease, &run.id, &self.opening);
+        let updates = follow_up::take(dialect, &mut lease, &run, &self.opening);
 
         let (sent, timeout) = (Instant::now(), self.tx.response_timeout());
         let (mut link, tx_id) = self.tx.parts();
@@ -164,7 +164,7 @@ impl FencedTransaction {
         } else if end.lacks_response
             && let Some(updates) = &updates
         {
-            follow_up::write_if_completed(&self.shared, &run.id, &watch.session, updates).await;
+            follow_up::write_if_completed(&self.shared, &run, &watch.session, updates).await;
         }
 
         let hint = disconnect_hint(dialect, idle, end.error.as_ref());
@@ -175,7 +175,7 @@ impl FencedTransaction {
         let ended_as = end.outcome;
         let result = outcome::of_commit(&mut self.ticket, end, &lease, &hint);
         if let Some(updates) = updates.filter(|_| result.is_ok()) {
-            follow_up::write(&self.shared, &run.id, updates).await;
+            follow_up::write(&self.shared, &run, outcome::progress_of(&lease), updates).await;
         }
         self.ticket.finish().await;
         if result.is_ok() && self.shared.receipts {

@@ -26,7 +26,7 @@ pub(super) fn before_commit(
     ticket.admit(AdmissionRequest::Commit(progress_of(lease))).map_err(|refusal| refusal.reason())
 }
 
-fn progress_of(lease: &LeaseAfter) -> Progress {
+pub(super) fn progress_of(lease: &LeaseAfter) -> Progress {
     match lease {
         LeaseAfter::Held(_, None) => Progress::None,
         LeaseAfter::Held(_, Some(_)) => Progress::Stepped,

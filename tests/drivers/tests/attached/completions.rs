@@ -1,45 +1,70 @@
-//! Each completion closes the fenced pool, so it first waits for a connection that is in use.
+//! The completions of `ctx.on` and of guards follow the same rules as `ctx.complete`.
 
-use std::time::Instant;
-
-use fence_runtime::{Error, Fenced};
-use fence_tests::{jobs::job, parked::HOUR};
-use sqlx::Executor;
+use fence_runtime::{FenceCtx, Fenced, Work, sqlx::Postgres};
+use fence_tests::{jobs::job, owner::Named, parked::HOUR, witness::real_time};
+use sqlx::{Executor, PgPool};
 
 use super::*;
 
-conformance! { on postgres: a_completion_on_another_driver_waits, a_guarded_completion_waits }
-
-const WAIT: Duration = Duration::from_millis(20);
-
-async fn a_completion_on_another_driver_waits(db: PostgresDb) {
-    let other = Fenced::new(sqlx::PgPool::connect_lazy(db.url()).unwrap());
-    let import = job(LEASE, |ctx| {
-        Box::pin(async move {
-            let _held = ctx.fenced_pool().await?.acquire().await?;
-            let complete = ctx.on(&other).complete(async |_| Ok::<_, Error>(Instant::now()));
-            Ok::<_, Error>(complete.await?.elapsed())
-        })
-    });
-    let waited = db.fence().await.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
-    assert!(waited >= WAIT, "{waited:?}");
+conformance! { on postgres:
+    a_background_write_commits_after_a_completion,
 }
 
-async fn a_guarded_completion_waits(db: PostgresDb) {
+#[derive(Clone, Copy, Debug)]
+enum Call {
+    OnDriver,
+    Guarded,
+}
+
+impl Call {
+    /// Completes the job's work with `sql`.
+    async fn complete(
+        self,
+        ctx: &FenceCtx<Postgres, Named>,
+        other: PgPool,
+        sql: &'static str,
+    ) -> anyhow::Result<()> {
+        match self {
+            Self::OnDriver => {
+                let other = Fenced::new(other);
+                let completed = ctx.on(&other).complete(async |tx| {
+                    sqlx::query(sql).execute(tx.connection()).await?;
+                    anyhow::Ok(())
+                });
+                completed.await
+            }
+            Self::Guarded => {
+                let completed = ctx.complete_guarded(async |guard| {
+                    let mut tx = other.begin().await?;
+                    tx.execute(guard.sql()).await?;
+                    tx.execute(sql).await?;
+                    anyhow::Ok(tx.commit().await?)
+                });
+                completed.await
+            }
+        }
+    }
+}
+
+async fn a_background_write_commits_after_a_completion(db: PostgresDb) {
     db.default_to_the_fences_level().await;
-    let other = sqlx::PgPool::connect_lazy(db.url()).unwrap();
-    let import = job(LEASE, |ctx| {
-        Box::pin(async move {
-            let _held = ctx.fenced_pool().await?.acquire().await?;
-            let complete = ctx.complete_guarded(async |guard| {
-                let mut tx = other.begin().await?;
-                tx.execute(guard.sql()).await?;
-                tx.commit().await?;
-                anyhow::Ok(Instant::now())
-            });
-            anyhow::Ok(complete.await?.elapsed())
-        })
-    });
-    let waited = db.fence().await.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
-    assert!(waited >= WAIT, "{waited:?}");
+    db.sql("CREATE TABLE audit (n int)").await;
+    let fence = db.fence().await;
+    real_time(&db, std::time::Duration::from_secs(5)).await;
+    for call in [Call::OnDriver, Call::Guarded] {
+        let other = PgPool::connect_lazy(db.url()).unwrap();
+        let import = job(LEASE, move |ctx| {
+            Box::pin(async move {
+                let pool = ctx.fenced_pool().await?;
+                call.complete(ctx, other, "SELECT 1").await?;
+                let write = fence_runtime::sqlx::query("INSERT INTO audit VALUES (1)");
+                anyhow::Ok(tokio::spawn(async move { write.execute(&pool).await }))
+            })
+        });
+        let work = Work::once(format!("{call:?}"));
+        let task = fence.run(import.fenced_pool().ttl(HOUR).work(work)).await.unwrap();
+        _ = task.await.unwrap();
+        assert_eq!(fence_tests::parked::row(&fence, LEASE).await.remaining, None);
+    }
+    assert_eq!(db.int("SELECT count(*) FROM audit").await, 2);
 }

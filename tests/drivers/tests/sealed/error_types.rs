@@ -33,9 +33,9 @@ async fn a_drivers_error_type_carries_fences_error(db: PostgresDb) {
     let fence = db.fence().await;
     let result = fence.run(on_sqlx(Fenced::new(pools::sqlx08::pool(db.url(), 1)))).await;
     let Err(RunError::Job(error)) = result else { panic!("{result:?}") };
-    assert!(error.to_string().contains("has released the lease"), "{error}");
+    assert!(error.to_string().contains("`ctx.complete` has committed"), "{error}");
 
     let result = fence.run(on_diesel(Fenced::new(pools::diesel_async::pool(db.url(), 1)))).await;
     let Err(RunError::Job(error)) = result else { panic!("{result:?}") };
-    assert!(error.to_string().contains("has released the lease"), "{error}");
+    assert!(error.to_string().contains("`ctx.complete` has committed"), "{error}");
 }

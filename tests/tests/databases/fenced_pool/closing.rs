@@ -1,4 +1,4 @@
-//! The pool closes at a loss, after `ctx.complete`, and when the run ends.
+//! The pool closes at a loss, and when the run ends.
 
 use futures_util::FutureExt;
 
@@ -8,7 +8,6 @@ conformance! { on postgres, mysql, mariadb:
     the_end_of_a_run_closes_every_session,
     a_connection_that_returns_after_the_run_is_closed,
     a_held_transaction_does_not_keep_a_run_from_ending,
-    the_pool_is_closed_when_complete_returns,
     a_rejected_session_reports_the_loss_and_fails_at_once,
     a_loss_closes_the_pool_of_a_job_that_is_not_polled,
 }
@@ -99,22 +98,6 @@ async fn a_held_transaction_does_not_keep_a_run_from_ending<D: PoolDb>(db: D) {
     let _next = PoolOwner::start(&fence, LEASE).await.unwrap();
     held.commit().await.unwrap_err();
     assert_eq!(db.int(READ).await, 0);
-}
-
-async fn the_pool_is_closed_when_complete_returns<D: PoolDb>(db: D) {
-    let fence = service(&db).await;
-    let import = fence.job(LEASE, |ctx| {
-        Box::pin(async {
-            let pool = ctx.fenced_pool().await?;
-            ctx.complete(async |_| anyhow::Ok(through::<D>(&pool, WRITE).await?)).await?;
-            assert!(matches!(pool.acquire().now_or_never(), Some(Err(sqlx::Error::PoolClosed))));
-            assert_eq!(ctx.fenced_pool().await.unwrap_err().kind(), ErrorKind::Completed);
-            assert_eq!(ctx.attach_sql().unwrap_err().kind(), ErrorKind::Completed);
-            anyhow::Ok(())
-        })
-    });
-    fence.run(import.fenced_pool()).await.unwrap();
-    assert_eq!(db.int(READ).await, 1);
 }
 
 /// sqlx alone would retry the rejected session for an hour.

@@ -3,15 +3,12 @@
 //! These runs have their own task, as under a scheduler. A task that such a run spawns starts only
 //! when the run yields.
 
-use std::time::Instant;
-
 use futures_util::{StreamExt, future::BoxFuture};
 use sqlx::postgres::PgListener;
 
 use super::*;
 
 conformance! { on postgres, mysql, mariadb:
-    a_completion_waits_for_a_connection_in_use,
     a_job_may_hold_a_connection_when_it_returns_or_completes,
     a_held_connection_does_not_make_a_job_exceed_its_max_runtime,
     a_job_may_return_its_pool,
@@ -46,7 +43,6 @@ mod postgres_only {
     conformance! { on postgres:
         a_write_commits_although_its_stream_is_not_read,
         a_job_may_leave_a_listener_running,
-        a_connection_that_stays_in_use_is_logged_once,
     }
 }
 
@@ -72,8 +68,7 @@ async fn assert_deletes<D: PoolDb>(
     let rows = Vec::from_iter((0..5000).map(|id| format!("({id})")));
     db.sql(format!("INSERT INTO mails VALUES {}", rows.join(","))).await;
     let fence = Service::with_pool(db, PoolOptions::new()).await;
-    // The run waits only 250 ms for the task that returns the connection to the pool.
-    real_time(db, Duration::from_secs(1)).await;
+    real_time(db, tasks::TIMEOUT).await;
     let purge = fence.job(LEASE, move |ctx| {
         Box::pin(async move { anyhow::Ok(delete(ctx.fenced_pool().await?).await?) })
     });
@@ -126,41 +121,25 @@ async fn a_short_write_commits_although_it_is_not_awaited<D: PoolDb>(db: D) {
     }
 }
 
-/// `tests/drivers` has this test for `ctx.on` and guards.
-async fn a_completion_waits_for_a_connection_in_use<D: PoolDb>(db: D) {
-    let fence = service(&db).await;
-    let import = fence.job(LEASE, |ctx| {
-        Box::pin(async {
-            let _held = ctx.fenced_pool().await?.acquire().await?;
-            let closure_ended = ctx.complete(async |_| Ok::<_, Error>(Instant::now())).await?;
-            anyhow::Ok(closure_ended.elapsed())
-        })
-    });
-    let waited = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
-    assert!(waited >= Duration::from_millis(20), "{waited:?}");
-}
-
 async fn a_job_may_hold_a_connection_when_it_returns_or_completes<D: PoolDb>(db: D) {
     log::capture();
     let lease = &log::lease(LEASE);
     let fence = service(&db).await;
     real_time(&db, Duration::from_secs(1)).await;
-    // After 1.1 s, the pool has stopped waiting for the connection.
-    for after_completion in [None, Some(Duration::ZERO), Some(Duration::from_millis(1100))] {
+    for completes in [false, true] {
         let import = fence.job(lease, move |ctx| {
             Box::pin(async move {
                 let mut held = ctx.fenced_pool().await?.acquire().await?;
                 D::send(&mut held, WRITE).await?;
-                if let Some(delay) = after_completion {
+                if completes {
                     ctx.complete(async |_| anyhow::Ok(())).await?;
-                    tokio::time::sleep(delay).await;
                 }
                 anyhow::Ok(())
             })
         });
         tokio::spawn(fence.run(import.fenced_pool().ttl(HOUR))).await.unwrap().unwrap();
     }
-    assert_eq!(db.int(READ).await, 3);
+    assert_eq!(db.int(READ).await, 2);
     assert_eq!(warnings(lease), [""; 0]);
 }
 
@@ -199,27 +178,7 @@ async fn a_job_may_leave_a_listener_running(db: PostgresDb) {
         let task = fence.run(relay.fenced_pool().ttl(HOUR)).await.unwrap();
         assert!(matches!(task.await.unwrap(), Err(sqlx::Error::PoolClosed)));
     }
-    // Only the run that did not complete has waited for it.
-    assert_eq!(warnings(lease).len(), 1, "{:?}", warnings(lease));
-}
-
-async fn a_connection_that_stays_in_use_is_logged_once(db: PostgresDb) {
-    log::capture();
-    let lease = &log::lease(LEASE);
-    let fence = service(&db).await;
-    for _ in 0..2 {
-        let import = fence.job(lease, |ctx| {
-            Box::pin(async {
-                let held = ctx.fenced_pool().await?.acquire().await?;
-                ctx.complete(async |_| anyhow::Ok(())).await?;
-                anyhow::Ok(held)
-            })
-        });
-        let held = fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
-        held.close().await.unwrap();
-    }
-    let logged = warnings(lease);
-    assert_eq!(logged.iter().filter(|line| line.contains("still in use")).count(), 1, "{logged:?}");
+    assert_eq!(warnings(lease).len(), 2, "{:?}", warnings(lease));
 }
 
 /// sqlx 0.9.1 resets the size of a pool with a parent before the last connection is back, if an
@@ -240,8 +199,7 @@ async fn postgres_a_pool_that_the_job_has_closed_is_not_in_use() {
         })
     });
     fence.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
-    let logged = warnings(lease);
-    assert!(!logged.iter().any(|line| line.contains("still in use")), "{logged:?}");
+    assert_eq!(tasks::expired_waits(lease), 0);
 }
 
 async fn a_job_may_return_its_pool<D: PoolDb>(db: D) {

@@ -8,6 +8,8 @@
 #[cfg(feature = "servers")]
 mod closing;
 #[cfg(feature = "servers")]
+mod completions;
+#[cfg(feature = "servers")]
 mod control;
 #[cfg(feature = "servers")]
 mod cost;
@@ -31,6 +33,8 @@ mod logins;
 mod markers;
 #[cfg(feature = "servers")]
 mod mixed_jobs;
+#[cfg(feature = "servers")]
+mod neighbors;
 #[cfg(feature = "servers")]
 mod operators;
 #[cfg(feature = "servers")]

@@ -33,7 +33,7 @@ async fn runs_end<D: PoolDb>(db: D) {
     let runs = async {
         // The next run must wait for the connections that stay in use, and end them.
         let mut held = Vec::new();
-        for end in ["return", "complete", "fail", "return"] {
+        for end in ["return", "complete", "fail"] {
             let (sender, conn) = tokio::sync::oneshot::channel();
             let import = fence.job(LEASE, move |ctx| {
                 Box::pin(async move {
@@ -61,5 +61,5 @@ async fn runs_end<D: PoolDb>(db: D) {
         _ = watchdog => panic!("a run waits for the paused clock"),
     }
     tokio::time::resume();
-    assert_eq!(db.int(READ).await, 4);
+    assert_eq!(db.int(READ).await, 3);
 }

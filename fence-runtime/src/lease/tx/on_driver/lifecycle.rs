@@ -193,7 +193,7 @@ impl Lifecycle {
         let scope = self.scope();
         let result = outcome::of_commit(&mut self.ticket, end, &lease, &hint);
         if let Some(updates) = self.updates.take().filter(|_| result.is_ok()) {
-            follow_up::write(shared, &run.id, updates).await;
+            follow_up::write(shared, run, outcome::progress_of(&lease), updates).await;
         }
         self.ticket.finish().await;
         // This wait needs the receipt.
@@ -222,9 +222,9 @@ impl Commit {
         tx: DriverTx<'_, D, L>,
         mut lease: LeaseAfter,
     ) -> Self {
-        let id = &lifecycle.channel.run.id;
+        let run = &lifecycle.channel.run;
         lifecycle.updates =
-            follow_up::take(lifecycle.dialect(), &mut lease, id, &lifecycle.opening);
+            follow_up::take(lifecycle.dialect(), &mut lease, run, &lifecycle.opening);
         let end = End::rolled_back().in_place_of_commit("it was dropped before its commit", None);
         let mut commit = Self { lifecycle: None, lease, end, runtime: Handle::current() };
         let lifecycle = commit.lifecycle.insert(lifecycle);

@@ -2,6 +2,8 @@
 
 #[path = "../../../../tests/databases/fenced_pool/closing.rs"]
 mod closing;
+#[path = "../../../../tests/databases/fenced_pool/completions.rs"]
+mod completions;
 #[path = "../../../../tests/databases/fenced_pool/explored.rs"]
 mod explored;
 #[path = "../../../../tests/databases/fenced_pool/helpers.rs"]

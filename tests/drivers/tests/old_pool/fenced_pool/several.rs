@@ -1,7 +1,5 @@
 //! A run has one pool for each `Fenced`, beside that of `ctx.fenced_pool()`.
 
-use std::time::Instant;
-
 use fence_tests::pool_owner;
 
 use super::*;
@@ -63,14 +61,14 @@ async fn every_end_of_a_run_closes_every_pool<D: PoolDb>(db: D) {
     let import = service.job(LEASE, |ctx| {
         Box::pin(async move {
             let pools = [ctx.fenced_pool().await?, D::fenced_pool(ctx, &second).await?];
-            let _held = pools[1].acquire().await?;
-            let closure_ended = ctx.complete(async |_| anyhow::Ok(Instant::now())).await?;
-            assert!(closure_ended.elapsed() >= Duration::from_millis(20));
-            assert!(pools.iter().all(Pool::is_closed));
-            anyhow::Ok(())
+            ctx.complete(async |_| anyhow::Ok(())).await?;
+            anyhow::Ok(pools.map(tasks::audit::<D>))
         })
     });
-    service.run(import.fenced_pool().ttl(HOUR)).await.unwrap();
+    real_time(&db, tasks::TIMEOUT).await;
+    for task in service.run(import.fenced_pool().ttl(HOUR)).await.unwrap() {
+        task.await.unwrap().unwrap();
+    }
 }
 
 async fn the_17th_pool_is_refused<D: PoolDb>(db: D) {
