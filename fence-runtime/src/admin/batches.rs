@@ -64,6 +64,7 @@ impl<'a> Batches<'a> {
             rows.retain(|row| {
                 !self.settled.contains(&row.position())
                     && !self.selector.parts(&row.work).is_empty()
+                    && admin.may_change(&row.work)
             });
             let mut room = PARTS_AT_ONCE;
             let ranges = rows.iter().filter_map(|row| self.split(row)).take_while(|split| {

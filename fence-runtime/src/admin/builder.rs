@@ -32,6 +32,7 @@ impl<DB: Backend> Fence<DB> {
             actor: self.shared.holder.as_str().into(),
             grace_period: DEFAULT_GRACE_PERIOD,
             hung_after: DEFAULT_HUNG_AFTER,
+            shown: None,
             database: PhantomData,
         }
     }
@@ -85,6 +86,7 @@ impl<DB: Backend> AdminBuilder<DB> {
             actor: Arc::default(),
             grace_period: DEFAULT_GRACE_PERIOD,
             hung_after: DEFAULT_HUNG_AFTER,
+            shown: None,
             database: PhantomData,
         };
         Ok(admin.with_actor(&self.actor.unwrap_or_else(startup::default_holder)))

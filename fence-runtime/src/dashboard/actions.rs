@@ -1,7 +1,5 @@
 //! Confirms and performs an action.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
 use axum::{
     Extension, Form,
     extract::{Query, State},
@@ -18,8 +16,12 @@ use super::{
     pages::{self, Page, View, confirm::Facts},
 };
 use crate::{
-    admin::{HistoryEntry, HistoryOutcome, HistoryQuery, Selector, StatusQuery},
-    base::{error::ErrorKind, model::lease::LeaseName},
+    admin::{HistoryEntry, HistoryOutcome, HistoryQuery, PastOccurrence, Selector, shown::Shown},
+    base::{
+        error::{Error, ErrorKind},
+        model::lease::LeaseName,
+    },
+    work::plan::{phase::Phase, rows::WorkRow},
 };
 
 const UNCHANGED: &str = "Nothing changed";
@@ -29,14 +31,12 @@ const UNKNOWN: &str = "The action may or may not have taken effect";
 pub(super) struct Confirmation {
     #[serde(default)]
     reason: String,
-    /// The token of the run that the operator agreed to revoke.
-    token: Option<i64>,
-    /// When the form's facts were read, in microseconds since 1970.
-    as_of: Option<u64>,
+    /// The text of a [`Shown`]. Release 0.11.0 expects a number here, so it rejects the form.
+    #[serde(default)]
+    shown: String,
     /// How many units the operator saw.
-    shown: Option<u64>,
-    /// The IDs of the units to cancel, with dots between them.
-    units: Option<String>,
+    #[serde(default)]
+    count: u64,
 }
 
 pub(super) async fn act(
@@ -69,18 +69,25 @@ impl Dashboard {
     pub(super) async fn confirmation(&self, view: View<'_>) -> Result<Page, Failure> {
         let (link, mut facts) = (view.link, Facts::default());
         let action = self.allowed(link)?;
+        let lease = link.lease.clone().map(LeaseName::new).transpose()?;
+        let mut shown = self.admin.start_form().await?;
+        match self.states(link, action, lease.as_ref()).await {
+            Ok(states) => states.iter().for_each(|state| shown.add(state)),
+            // The action reports the same mistake, if the page does not.
+            Err(error) if error.kind() == ErrorKind::Config => {}
+            Err(error) => return Err(error.into()),
+        }
         let mut selected = None;
-        if let Some(lease) = link.lease.clone().map(LeaseName::new).transpose()? {
-            facts.lease = Some(self.report(&lease).await?);
+        if let Some(lease) = &lease {
+            facts.lease = Some(self.report(lease).await?);
             if let (Action::Rerun, Some(key)) = (action, &link.key) {
                 facts.occurrence =
-                    match self.admin.occurrence(&lease, link.job.as_deref(), key).await {
+                    match self.admin.occurrence(lease, link.job.as_deref(), key).await {
                         Err(error) if error.kind() != ErrorKind::Config => return Err(error.into()),
                         found => Some(found),
                     };
                 if let Some(Ok(found)) = &facts.occurrence {
-                    facts.earlier_rerun =
-                        self.earlier_request(link, Some(found.period_end)).await?;
+                    facts.earlier_rerun = self.earlier_rerun(lease, found).await?;
                 }
             }
         } else if let Some(job) = &link.job {
@@ -88,18 +95,28 @@ impl Dashboard {
             let page = selected.insert(self.if_known(job, page).await?);
             facts.job = page.jobs.last().cloned();
         }
-        if action == Action::Retry {
-            let total = selected.as_ref().and_then(|page| known_total(link, page));
-            let selector = link.selector()?.with_dismissed().with_failing();
-            facts.work = Some(self.admin.summarize(&selector, total).await?);
+        if matches!(action, Action::Pause | Action::Resume) {
+            facts.pause = self.admin.own_pause(lease.as_ref(), link.job.as_deref()).await?;
         }
-        if action == Action::Dismiss {
-            // An earlier count could lack work that the form's `as_of` includes.
-            facts.work = Some(self.admin.summarize(&link.selector()?, None).await?);
+        if matches!(action, Action::Retry | Action::Dismiss) {
+            let total = selected.as_ref().and_then(|page| known_total(link, page));
+            let selector = match action {
+                Action::Retry => link.selector()?.with_dismissed().with_failing(),
+                _ => link.selector()?,
+            };
+            let visit = |row: &WorkRow| {
+                shown.add_work(row);
+                match row.phase() {
+                    Phase::Cancelled => facts.closed = Some("cancelled"),
+                    Phase::Dismissed(_) => facts.closed = Some("dismissed"),
+                    _ => {}
+                }
+            };
+            facts.work = Some(self.admin.summarize(&selector, total, visit).await?);
         }
         if action == Action::Cancel {
-            let now = self.admin.status(&StatusQuery::new().limit(1)).await?.now;
-            facts.open = Some((now, self.admin.open_work(&link.selector()?).await?));
+            let open = facts.open.insert(self.admin.open_work(&link.selector()?).await?);
+            open.iter().for_each(|unit| shown.add_work(&unit.row));
         }
         if action == Action::Retry {
             let page = match selected {
@@ -110,10 +127,27 @@ impl Dashboard {
             let others = jobs.filter(|it| it.unfinished > 0 && it.job != link.job);
             facts.later_names = others.filter_map(|it| it.job).collect();
         }
-        Ok(pages::confirm::page(view, action, &facts))
+        Ok(pages::confirm::page(view, action, &facts, &shown))
     }
 
-    /// Rejects a form that no longer shows the state. It only reads.
+    /// The states of an action that has no list of work. See [`Shown`].
+    async fn states(
+        &self,
+        link: &Link,
+        action: Action,
+        lease: Option<&LeaseName>,
+    ) -> Result<Vec<String>, Error> {
+        let (admin, job) = (&self.admin, link.job.as_deref());
+        Ok(match (action, lease, &link.key) {
+            (Action::Pause | Action::Resume, ..) => vec![admin.pause_state(lease, job).await?],
+            (Action::Trigger, Some(lease), _) => admin.trigger_states(lease, job).await?,
+            (Action::Rerun, Some(lease), Some(key)) => admin.rerun_states(lease, job, key).await?,
+            (Action::Revoke, Some(lease), _) => vec![admin.latest_run(lease).await?.0],
+            _ => Vec::new(),
+        })
+    }
+
+    /// Rejects an invalid form. It only reads.
     async fn prepare(
         &self,
         link: &Link,
@@ -122,28 +156,6 @@ impl Dashboard {
     ) -> Result<Command, Failure> {
         let (action, lease) =
             (self.allowed(link)?, link.lease.clone().map(LeaseName::new).transpose()?);
-        if let Some((token, lease)) = form.token.zip(lease.as_ref())
-            && self.report(lease).await?.lease.is_some_and(|now| now.fence_token != token)
-        {
-            let message = format!("The run with token {token} has ended. Check the lease again.");
-            return Err(Failure(StatusCode::CONFLICT, message));
-        }
-        if let Some(shown) = form.shown.filter(|_| action == Action::Retry)
-            && self.admin.summarize(&link.selector()?.with_dismissed(), None).await?.total > shown
-        {
-            let message = "More work is unfinished than the form showed. Check the job again.";
-            return Err(Failure(StatusCode::CONFLICT, message.into()));
-        }
-        let as_of = form.as_of.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_micros(it)));
-        if as_of.is_some()
-            && let Some(earlier) = self.earlier_request(link, as_of).await?
-        {
-            let message = format!(
-                "{} has requested this run since the form was opened. Check the history.",
-                earlier.holder
-            );
-            return Err(Failure(StatusCode::CONFLICT, message));
-        }
         // Otherwise a pause would create a job whose name is mistyped.
         if matches!(action, Action::Pause | Action::Resume) {
             self.admin.check_names(&link.selector()?).await?;
@@ -157,17 +169,27 @@ impl Dashboard {
             "" => "from the dashboard".to_owned(),
             reason => reason.to_owned(),
         };
-        let selector = as_of.into_iter().fold(link.selector()?, |it, time| it.as_of(time));
-        let (job, key) = (link.job.clone(), link.key.clone().unwrap_or_default());
-        let shown = form.shown.unwrap_or(0);
-        let units = form.units.map(|ids| ids.split('.').map(str::to_owned).collect());
-        Ok(Command { action, lease, job, key, selector, shown, units, reason, actor })
+        let Some(shown) = Shown::parse(&form.shown) else {
+            let message = "The form is incomplete, or from another release. Open it again.";
+            return Err(Failure(StatusCode::BAD_REQUEST, message.into()));
+        };
+        let admin = self.admin.for_form(shown);
+        Ok(Command {
+            admin: actor.map_or_else(|| admin.clone(), |name| admin.with_actor(&name)),
+            action,
+            lease,
+            job: link.job.clone(),
+            key: link.key.clone().unwrap_or_default(),
+            selector: link.selector()?,
+            count: form.count,
+            reason,
+        })
     }
 
     /// Returns what it has changed.
     async fn perform(&self, command: Command) -> Result<(Notice, Option<u64>), Failure> {
         // In a task, so that a closed tab does not separate an action from its history entry.
-        let effect = tokio::spawn(command::perform(self.admin.clone(), command))
+        let effect = tokio::spawn(command::perform(command))
             .await
             .map_err(|error| Failure(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))??;
         match effect {
@@ -176,22 +198,14 @@ impl Dashboard {
         }
     }
 
-    /// The latest entry of the same trigger or rerun. Unlike other actions, these would run again.
-    async fn earlier_request(
+    async fn earlier_rerun(
         &self,
-        link: &Link,
-        since: Option<SystemTime>,
+        lease: &LeaseName,
+        found: &PastOccurrence,
     ) -> Result<Option<HistoryEntry>, Failure> {
-        let outcome = match (link.action, since) {
-            (Some(Action::Rerun), _) => HistoryOutcome::Rerun,
-            (Some(Action::Trigger), Some(_)) => HistoryOutcome::Trigger,
-            _ => return Ok(None),
-        };
-        let lease = LeaseName::new(link.lease.clone().unwrap_or_default())?;
-        let mut query = HistoryQuery::new().lease(&lease).outcomes(&[outcome]).limit(1);
-        query = link.job.iter().fold(query, HistoryQuery::job);
-        query = link.key.iter().fold(query, HistoryQuery::work_key);
-        query = since.into_iter().fold(query, HistoryQuery::since);
+        let query = HistoryQuery::new().lease(lease).outcomes(&[HistoryOutcome::Rerun]);
+        let query =
+            query.job(&found.job).work_key(&found.work_key).since(found.period_end).limit(1);
         Ok(self.admin.history(&query).await?.entries.pop())
     }
 

@@ -1,20 +1,19 @@
 //! Performs an action that a visitor has confirmed.
 
-use std::{collections::HashSet, time::Duration};
+use std::time::Duration;
 
 use self::Effect::{Changed, Unchanged};
 use super::link::{Action, Notice};
 use crate::{
     admin::{
-        Admin, CancelOutcome, LeaseReport, OpenWork, Request, Retried, Revocation, Selector,
-        WorkAction,
+        Admin, CancelOutcome, LeaseReport, Request, Retried, Revocation, Selector, WorkAction,
+        shown::OUTDATED,
     },
     base::{
         error::{Error, ErrorKind},
         model::lease::LeaseName,
         text::sentence,
     },
-    db::tables::digest,
 };
 
 /// How long a revocation waits for open fenced transactions.
@@ -22,6 +21,8 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A confirmed action.
 pub(super) struct Command {
+    /// It has the visitor's name, and changes only what the form has shown.
+    pub(super) admin: Admin<()>,
     pub(super) action: Action,
     /// Without it, the action is about a job, or without that too about every job.
     pub(super) lease: Option<LeaseName>,
@@ -29,11 +30,8 @@ pub(super) struct Command {
     pub(super) key: String,
     pub(super) selector: Selector,
     /// How many units the confirmation has shown.
-    pub(super) shown: u64,
-    /// The [IDs](unit_id) of the units that a cancellation's form has counted.
-    pub(super) units: Option<HashSet<String>>,
+    pub(super) count: u64,
     pub(super) reason: String,
-    pub(super) actor: Option<String>,
 }
 
 /// What an action has done.
@@ -44,19 +42,22 @@ pub(super) enum Effect {
     Unchanged(String),
 }
 
-pub(super) async fn perform(admin: Admin<()>, command: Command) -> Result<Effect, Error> {
-    let Command { action, lease, job, key, selector, reason, actor, .. } = &command;
-    let admin = &actor.as_ref().map_or_else(|| admin.clone(), |it| admin.with_actor(it));
+pub(super) fn outdated() -> String {
+    sentence(OUTDATED) + "."
+}
+
+pub(super) async fn perform(command: Command) -> Result<Effect, Error> {
+    let Command { admin, action, lease, job, key, selector, reason, .. } = &command;
     Ok(match (action, lease, job.as_deref()) {
-        (Action::Retry, _, Some(_)) => retry(admin, &command).await?,
+        (Action::Retry, _, Some(_)) => retry(&command).await?,
         (Action::Dismiss, _, Some(_)) => {
             match admin.dismiss_selected(selector, reason, |_| ()).await? {
-                0 => unchanged(admin, Action::Dismiss, selector).await,
-                count if count < command.shown => Changed(Notice::PartlyDismissed, Some(count)),
+                0 => unchanged(admin, WorkAction::Dismiss, selector).await,
+                count if count < command.count => Changed(Notice::PartlyDismissed, Some(count)),
                 count => Changed(Notice::Dismissed, Some(count)),
             }
         }
-        (Action::Cancel, ..) => cancel(admin, &command).await?,
+        (Action::Cancel, ..) => cancel(&command).await?,
         (Action::Pause | Action::Resume, lease, job) => {
             let is_pause = *action == Action::Pause;
             let has_changed = admin.set_paused(lease.as_ref(), job, is_pause, reason).await?;
@@ -75,7 +76,9 @@ pub(super) async fn perform(admin: Admin<()>, command: Command) -> Result<Effect
                 None => admin.retire_selected(selector, reason, |_| ()).await?,
             };
             match leases {
-                0 => Unchanged("The job is already retired, or has a later name.".into()),
+                0 => Unchanged(
+                    "The job is already retired, has a later name, or has changed.".into(),
+                ),
                 leases => Changed(Notice::Retired, Some(leases)),
             }
         }
@@ -97,8 +100,8 @@ pub(super) async fn perform(admin: Admin<()>, command: Command) -> Result<Effect
     })
 }
 
-async fn retry(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
-    let Command { selector, reason, .. } = command;
+async fn retry(command: &Command) -> Result<Effect, Error> {
+    let Command { admin, selector, reason, .. } = command;
     let retried = admin.retry(&selector.clone().with_failing(), reason, |_| ()).await?;
     let Retried { requested, allowed, already_pending, already_due, obstacles } = &retried;
     Ok(match (*requested, obstacles.first_key_value()) {
@@ -108,35 +111,23 @@ async fn retry(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
         _ if *already_pending > 0 => Unchanged("A retry is already pending.".into()),
         _ if *already_due > 0 => Unchanged("The next attempt is already running or due.".into()),
         (0, Some((obstacle, _))) => Unchanged(format!("That work {}.", obstacle.advice())),
-        (0, None) => unchanged(admin, Action::Retry, selector).await,
+        (0, None) => unchanged(admin, WorkAction::Retry, selector).await,
     })
 }
 
-/// Identifies a unit of work in a form, also after further attempts.
-pub(super) fn unit_id(unit: &OpenWork) -> String {
-    digest(&format!("{}\n{}", unit.lease, unit.work_key))
-}
-
-async fn cancel(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
-    let Command { selector, shown, units, reason, .. } = command;
-    let cancelled = match units {
-        Some(ids) => {
-            let mut open = admin.open_work(selector).await?;
-            open.retain(|unit| ids.contains(&unit_id(unit)));
-            admin.cancel_work(&open, REVOKE_TIMEOUT, reason).await
-        }
-        None => admin.cancel(selector, REVOKE_TIMEOUT, reason).await,
-    };
-    let all = match cancelled {
+async fn cancel(command: &Command) -> Result<Effect, Error> {
+    let Command { admin, selector, count: shown, reason, .. } = command;
+    let all = match admin.cancel(selector, REVOKE_TIMEOUT, reason).await {
         Err(error) if error.is_unknown() => return Ok(Changed(Notice::CancelDraining, None)),
         all => all?,
     };
     let completed = all.iter().filter(|it| it.outcome == CancelOutcome::Completed).count();
     Ok(match all.iter().filter(|it| it.has_changed).count() as u64 {
         0 if completed > 0 => Unchanged("That work was completed first, and is done.".into()),
-        0 if !all.is_empty() => Unchanged("That work was already cancelled, or has ended.".into()),
-        0 if units.is_some() => Unchanged("That work has ended meanwhile.".into()),
-        0 => Unchanged("That work has ended, or has started or ended an attempt meanwhile.".into()),
+        0 if !all.is_empty() => {
+            Unchanged("That work was already cancelled, or has changed.".into())
+        }
+        0 => Unchanged(outdated()),
         count if completed > 0 => Changed(Notice::CompletedFirst, Some(count)),
         count if count < *shown => Changed(Notice::PartlyCancelled, Some(count)),
         count => Changed(Notice::Cancelled, Some(count)),
@@ -144,18 +135,14 @@ async fn cancel(admin: &Admin<()>, command: &Command) -> Result<Effect, Error> {
 }
 
 /// For a retry or a dismissal that has found no work.
-async fn unchanged(admin: &Admin<()>, action: Action, selector: &Selector) -> Effect {
-    let (action, why) = match action {
-        Action::Retry => (WorkAction::Retry, "No selected work is unfinished or failing."),
-        _ => (WorkAction::Dismiss, "That work is running, or is no longer unfinished."),
-    };
+async fn unchanged(admin: &Admin<()>, action: WorkAction, selector: &Selector) -> Effect {
     if !selector.selects_work() {
-        return Unchanged(why.to_owned());
+        return Unchanged("No selected work is still as the form has shown it.".into());
     }
     // The action has its result already, so an error here must not change that.
     let advice = admin.advice(action, selector).await.unwrap_or_default();
     let advice = Vec::from_iter(advice.iter().map(|advice| sentence(advice) + "."));
-    Unchanged(if advice.is_empty() { why.to_owned() } else { advice.join(" ") })
+    Unchanged(if advice.is_empty() { outdated() } else { advice.join(" ") })
 }
 
 fn requested(request: &Request, before: Option<LeaseReport>) -> Effect {

@@ -11,6 +11,7 @@ use tracing::warn;
 
 use super::{
     Dashboard, assets,
+    command::outdated,
     link::{Entries, Link},
     pages::{self, Page, View},
 };
@@ -19,6 +20,7 @@ use crate::{
         Health, HistoryOutcome, HistoryQuery, JobStatus, JobsPage, LeaseReport, Part, Selector,
         StatusQuery,
         bounded_history::{BoundedHistory, DEPTH},
+        shown::OUTDATED,
     },
     base::{
         error::{Error, ErrorKind},
@@ -39,6 +41,7 @@ pub(super) struct Failure(pub(super) StatusCode, pub(super) String);
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error.kind() {
+            _ if error.to_string().contains(OUTDATED) => Self(StatusCode::CONFLICT, outdated()),
             ErrorKind::Config => Self(StatusCode::BAD_REQUEST, error.to_string()),
             _ => Self(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         }
@@ -117,7 +120,7 @@ impl Dashboard {
         Ok(pages::job::Facts {
             paused,
             periods: self.admin.recent_periods(job).await?,
-            work: self.admin.summarize(&selector, known_total(link, &jobs)).await?,
+            work: self.admin.summarize(&selector, known_total(link, &jobs), |_| ()).await?,
             failing,
             late: self.late_entries(job, &jobs).await?,
             lease_to_trigger: self.lease_to_trigger(&jobs).await?,

@@ -14,6 +14,21 @@ use tokio::{
 
 use crate::support::{command, fence};
 
+/// Returns the response to a request for the form that pauses `billing`.
+async fn request(address: &str, method: &str, body: &str) -> String {
+    let request = format!(
+        "{method} /?lease=billing&action=pause HTTP/1.1\r\nHost: {address}\r\n\
+         Origin: http://{address}\r\nConnection: close\r\nContent-Length: {}\r\n\
+         Content-Type: application/x-www-form-urlencoded\r\n\r\n{body}",
+        body.len()
+    );
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
 #[tokio::test]
 async fn the_history_names_the_dashboard() {
     let db = sqlite().await;
@@ -24,13 +39,8 @@ async fn the_history_names_the_dashboard() {
     BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).await.unwrap();
     let address = line.split('/').nth(2).unwrap();
 
-    let request = format!(
-        "POST /?lease=billing&action=pause HTTP/1.1\r\nHost: {address}\r\n\
-         Origin: http://{address}\r\nConnection: close\r\nContent-Length: 10\r\n\
-         Content-Type: application/x-www-form-urlencoded\r\n\r\nreason=why"
-    );
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(request.as_bytes()).await.unwrap();
-    stream.read_to_end(&mut Vec::new()).await.unwrap();
+    let form = request(address, "GET", "").await;
+    let shown = form.split_once(r#"name="shown" value=""#).unwrap().1.split('"').next().unwrap();
+    request(address, "POST", &format!("reason=why&shown={shown}")).await;
     fence(db.url(), "history billing", 0).has(&["paused", "dashboard of on-call"]);
 }

@@ -1,6 +1,6 @@
 //! Records operator actions in the history.
 
-use super::{Select, Tables, Write, by_key};
+use super::{Select, Tables, Write, by_key, join};
 use crate::{
     base::model::{lease::LeaseName, status_names::HistoryOutcome},
     db::{Dialect, List, Note, values},
@@ -60,9 +60,35 @@ pub(crate) fn record(tables: &Tables, action: Action) -> Write {
     Write { sql: List::text(insert(tables, &[action], "1 = 1")), decode: |_| Ok(()) }
 }
 
+/// The time of the lease's latest action of these kinds, or 0. `subject` is a column and its value.
+pub(crate) fn latest(
+    tables: &Tables,
+    lease: &str,
+    kinds: &[HistoryOutcome],
+    subject: Option<(&str, &str)>,
+) -> Select<i64> {
+    let dialect = tables.dialect;
+    let subject =
+        subject.map(|(column, value)| format!(" AND h.{column} = {}", dialect.key(value)));
+    let sql = format!(
+        "SELECT COALESCE(MAX(h.started_at), 0) AS latest FROM {} \
+         WHERE h.lease_name = {} AND h.fence_token = 0 AND h.outcome IN ({}){}",
+        by_key(dialect, tables.history(), "h"),
+        dialect.key(lease),
+        join(kinds.iter().map(|kind| format!("'{}'", kind.as_str()))),
+        subject.unwrap_or_default()
+    );
+    Select { sql, decode: |row| row.int("latest") }
+}
+
 /// Pauses or resumes the action's lease, and records the action if that is a change. The result is
 /// whether it is recorded, now or by an earlier try. There is none if the lease has no row.
-pub(crate) fn set_pause(tables: &Tables, action: &Action) -> Write<Option<bool>> {
+/// With `only_if`, nothing changes unless that condition holds.
+pub(crate) fn set_pause(
+    tables: &Tables,
+    action: &Action,
+    only_if: Option<&str>,
+) -> Write<Option<bool>> {
     let dialect = tables.dialect;
     let leases = tables.leases();
     let is_row = format!("lease_name = {}", dialect.key(action.lease.as_str()));
@@ -73,15 +99,20 @@ pub(crate) fn set_pause(tables: &Tables, action: &Action) -> Write<Option<bool>>
         let primary = dialect.force_index("PRIMARY");
         format!("UPDATE {leases}{primary} SET paused = {value} WHERE {is_row}")
     };
-    let is_change = format!("EXISTS (SELECT 1 FROM {leases} WHERE {is_row} AND {old} <> {new})");
+    let mut is_change =
+        format!("EXISTS (SELECT 1 FROM {leases} WHERE {is_row} AND {old} <> {new})");
+    let entries = format!("FROM {} h WHERE {}", tables.history(), action.is_entry(dialect));
+    let mut change = set(&reason);
+    if let Some(condition) = only_if {
+        is_change += &format!(" AND {condition}");
+        change += &format!(" AND EXISTS (SELECT 1 {entries})");
+    }
     // The first statement locks the row, so that of two equal actions only one is recorded.
     let sql = List::text(set("paused"))
         .and_text(insert(tables, std::slice::from_ref(action), &is_change))
-        .and_text(set(&reason))
+        .and_text(change)
         .and_text(format!(
-            "SELECT (SELECT COUNT(*) FROM {} h WHERE {}) AS recorded FROM {leases} WHERE {is_row}",
-            tables.history(),
-            action.is_entry(dialect)
+            "SELECT (SELECT COUNT(*) {entries}) AS recorded FROM {leases} WHERE {is_row}"
         ));
     // PostgreSQL's durable transaction returns a row of its own.
     Write { sql: sql.durable(true), decode: |row| Ok(row.int("recorded").ok().map(|it| it > 0)) }

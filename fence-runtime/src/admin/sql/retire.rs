@@ -73,6 +73,33 @@ pub(crate) struct Retirement<'a> {
     pub(crate) name: Option<&'a str>,
     /// Required `once` work stays listed. It always does if it has steps.
     pub(crate) keeps_required: bool,
+    /// When the operator's form was opened. What has changed since then stays as it is.
+    pub(crate) shown_at: Option<i64>,
+}
+
+/// The leases on which what the retirement would close has changed after a time.
+pub(crate) fn changed_since(tables: &Tables, it: &Retirement<'_>, time: i64) -> Select<String> {
+    let is_selected = it.is_selected(tables);
+    let spared = join(it.spared.iter().chain(&[0]).map(i64::to_string));
+    let sql = format!(
+        "SELECT lease_name FROM {} WHERE {is_selected} AND updated_at > {time} \
+            AND schedule_id NOT IN ({spared}) \
+         UNION SELECT lease_name FROM {} WHERE {is_selected} AND NOT {} \
+            AND (schedule_id IS NOT NULL OR NOT {})",
+        tables.schedules(),
+        tables.work(),
+        is_older_than(time),
+        it.is_kept()
+    );
+    Select { sql, decode: |row| row.text("lease_name") }
+}
+
+/// Tests a work row. A change of a schedule's work shows in that schedule's row.
+fn is_older_than(time: i64) -> String {
+    format!(
+        "(COALESCE(requested_at, 0) <= {time} \
+         AND (schedule_id IS NOT NULL OR updated_at <= {time}))"
+    )
 }
 
 /// Returns the lease and the ID of each schedule that was still as it had been read. It is safe to
@@ -85,16 +112,18 @@ pub(crate) fn retire(
     let dialect = tables.dialect;
     let (now, until, work) = (clock.now, dialect.micros("leased_until"), tables.work());
     let leases = join(it.actions.iter().map(|action| dialect.key(action.lease.as_str())));
-    let is_selected = any_of(it.actions.iter().map(|Action { lease, job, .. }| {
-        let job = job.as_ref().map(|job| format!(" AND job = {}", dialect.key(job)));
-        format!("lease_name = {}{}", dialect.key(lease.as_str()), job.unwrap_or_default())
-    }));
-    let is_kept = if it.keeps_required { "required = 1" } else { "has_steps = 1" };
+    let is_selected = it.is_selected(tables);
+    let is_kept = it.is_kept();
     // Another job's failure, or that of work which stays listed, may be only in the lease's row.
-    let is_own = format!(
+    let mut is_own = format!(
         " AND owner_token NOT IN (SELECT owner_token FROM {work} WHERE lease_name IN ({leases}) \
          AND owner_token IS NOT NULL AND ({is_kept} OR NOT {is_selected}))"
     );
+    let mut is_shown = String::new();
+    if let Some(time) = it.shown_at {
+        is_own += &format!(" AND {} <= {time}", dialect.micros("acquired_at"));
+        is_shown = format!(" AND {}", is_older_than(time));
+    }
     // In the order in which a run locks the rows.
     let mut sql = List::text(format!(
         "UPDATE {}{} SET outcome = 'retired', \
@@ -107,7 +136,7 @@ pub(crate) fn retire(
     let version = new_version();
     let is_idle = format!(
         "(state <> 'running' OR owner_token NOT IN (SELECT l.owner_token FROM {} l \
-            WHERE l.lease_name IN ({leases}) AND {} > {now}))",
+            WHERE l.lease_name IN ({leases}) AND {} > {now})){is_shown}",
         tables.leases(),
         dialect.micros("l.leased_until")
     );
@@ -152,6 +181,19 @@ pub(crate) fn retire(
 }
 
 impl Retirement<'_> {
+    /// Tests a work row or a schedule row.
+    fn is_selected(&self, tables: &Tables) -> String {
+        let dialect = tables.dialect;
+        any_of(self.actions.iter().map(|Action { lease, job, .. }| {
+            let job = job.as_ref().map(|job| format!(" AND job = {}", dialect.key(job)));
+            format!("lease_name = {}{}", dialect.key(lease.as_str()), job.unwrap_or_default())
+        }))
+    }
+
+    fn is_kept(&self) -> &'static str {
+        if self.keeps_required { "required = 1" } else { "has_steps = 1" }
+    }
+
     fn retire_schedules(&self, tables: &Tables, now: i64, version: i64) -> List {
         let name = self.name.map_or("NULL".to_owned(), |it| tables.dialect.key(it));
         let retired = format!(

@@ -79,15 +79,27 @@ pub(crate) fn dismiss(tables: &Tables, rows: &[WorkRow], actions: &[Action]) -> 
 /// Dismisses work in whatever state it is by now, so that neither a start nor a failure escapes it.
 /// A start that has read the row earlier finds another version, and does not happen. Without a
 /// retention, `once` work is not pruned by replicas of 0.3 either.
-pub(crate) fn cancel(tables: &Tables, rows: &[&WorkRow], actions: &[Action]) -> Write<String> {
+///
+/// `only_as_read` spares a row whose [state](crate::admin::shown) has changed.
+pub(crate) fn cancel(
+    tables: &Tables,
+    rows: &[&WorkRow],
+    actions: &[Action],
+    only_as_read: bool,
+) -> Write<String> {
     let dialect = tables.dialect;
     let (version, now) = (new_version(), dialect.now());
     let is_selected = any_of(rows.iter().map(|row| {
-        format!(
-            "{} AND completion_key = {}",
-            is_row(dialect, row),
-            dialect.key(&row.completion_key)
-        )
+        let is_as_read = if !only_as_read {
+            String::new()
+        } else if row.is_open() {
+            let at = row.requested_at.unwrap_or(0);
+            format!(" AND state IN ('waiting', 'running') AND COALESCE(requested_at, 0) = {at}")
+        } else {
+            format!(" AND version = {}", row.version)
+        };
+        let key = dialect.key(&row.completion_key);
+        format!("{} AND completion_key = {key}{is_as_read}", is_row(dialect, row))
     }));
     let sql = format!(
         "UPDATE {} SET outcome = CASE WHEN state = 'running' THEN 'revoked' ELSE outcome END, \
@@ -119,17 +131,19 @@ pub(crate) fn add_once(tables: &Tables, row: WorkRow) -> Write {
 }
 
 /// Makes work due now, with all its attempts. The rows have their new `cause`, `ordinal` and
-/// request columns. A single row may be new. With `afresh`, its steps are deleted.
+/// request columns. A single row may be new, and is then added only if `add_if` holds. With
+/// `afresh`, its steps are deleted.
 pub(crate) fn request(
     tables: &Tables,
     rows: &[WorkRow],
     actions: &[Action],
     afresh: bool,
+    add_if: Option<&str>,
 ) -> Write<String> {
     let (work, version) = (tables.work(), new_version());
     let mut sql = match (rows, actions) {
         ([row], [action]) if row.version == NEW => {
-            add(tables, WorkRow { version, ..row.clone() }, action)
+            add(tables, WorkRow { version, ..row.clone() }, action, add_if)
         }
         _ => {
             let set = format!(
@@ -162,7 +176,7 @@ pub(crate) fn request(
 }
 
 /// Inserts a request's row, unless its key has one. A job has one pending extra run at most.
-fn add(tables: &Tables, row: WorkRow, action: &Action) -> List {
+fn add(tables: &Tables, row: WorkRow, action: &Action, only_if: Option<&str>) -> List {
     let dialect = tables.dialect;
     let (work, lease, id) =
         (tables.work(), dialect.key(&row.lease_name), row.schedule_id.unwrap_or(0));
@@ -179,9 +193,10 @@ fn add(tables: &Tables, row: WorkRow, action: &Action) -> List {
     // A scheduler may already have finished the request of an earlier try.
     let is_new = format!(
         "NOT EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = {lease} AND {same}) \
-         AND NOT EXISTS (SELECT 1 FROM {} h WHERE {})",
+         AND NOT EXISTS (SELECT 1 FROM {} h WHERE {}){}",
         tables.history(),
-        action.is_entry(dialect)
+        action.is_entry(dialect),
+        only_if.map(|condition| format!(" AND {condition}")).unwrap_or_default()
     );
     // Locks the schedule, so that two operators cannot both find no such row.
     let lock = format!(

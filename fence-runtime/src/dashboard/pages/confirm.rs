@@ -1,7 +1,5 @@
 //! The form that explains an action and takes its reason.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use maud::{Markup, html};
 
 use super::{
@@ -12,19 +10,14 @@ use super::{
 use crate::{
     admin::{
         HistoryEntry, JobSummary, LeaseReport, Obstacle, OpenWork, PastOccurrence, UnfinishedCause,
-        UnfinishedSummary,
+        UnfinishedSummary, shown::Shown,
     },
     base::{error::Error, limits::LONGEST_NOTE},
-    dashboard::{
-        command::unit_id,
-        link::{Action, Link},
-    },
+    dashboard::link::{Action, Link},
 };
 
 /// How many units of work a cancellation names.
 const UNITS_NAMED: usize = 5;
-/// How many its form identifies. Of more, it cancels those that have not changed since.
-const UNITS_SUBMITTED: usize = 10_000;
 
 /// What the operator must know to decide.
 #[derive(Default)]
@@ -34,23 +27,30 @@ pub(crate) struct Facts {
     pub(crate) occurrence: Option<Result<PastOccurrence, Error>>,
     pub(crate) earlier_rerun: Option<HistoryEntry>,
     pub(crate) work: Option<UnfinishedSummary>,
-    /// The work that is waiting or running, and when it was read.
-    pub(crate) open: Option<(SystemTime, Vec<OpenWork>)>,
+    /// How an operator has closed that work: `cancelled` or `dismissed`.
+    pub(crate) closed: Option<&'static str>,
+    /// The work that is waiting or running.
+    pub(crate) open: Option<Vec<OpenWork>>,
+    /// The reason of the pause.
+    pub(crate) pause: Option<String>,
     /// The names under which that work would run, other than the one in the link.
     pub(crate) later_names: Vec<String>,
 }
 
-pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
+pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts, shown: &Shown) -> Page {
     let (link, report) = (view.link, facts.lease.as_ref());
     let (question, effect) = describe(action, link);
     let is_request = matches!(action, Action::Trigger | Action::Rerun);
     let is_risky =
         matches!(action, Action::Rerun | Action::Revoke | Action::Dismiss | Action::Cancel);
     let units = facts.work.as_ref().map(|work| work.total);
-    let is_empty = units.or(facts.open.as_ref().map(|it| it.1.len() as u64)) == Some(0);
+    let units = units.or(facts.open.as_ref().map(|open| open.len() as u64));
+    let is_empty = units == Some(0);
     let main = html! {
         form.card.confirm method="post" action=(link) {
             h1 { (question) }
+            input type="hidden" name="shown" value=(shown);
+            input type="hidden" name="count" value=(units.unwrap_or(0));
             (subject(link, action, facts))
             @if let Some(work) = &facts.work {
                 (errors(work))
@@ -68,6 +68,12 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
                 p.callout.bad {
                     "The job was retired. If it had moved, another lease may have run this period, "
                     "and a retry repeats it."
+                }
+            }
+            @if let Some(closed) = facts.closed {
+                p.callout.bad {
+                    b { "An operator has " (closed) " this work." }
+                    " A retry starts it again. The history shows the reason."
                 }
             }
             @for job in &facts.later_names {
@@ -89,7 +95,6 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
                 }
             }
             @if let Some(report) = report.filter(|_| is_request) {
-                (as_of(report.now))
                 @if report.has_pause() {
                     p.callout.held { "The lease is paused, so the run waits until it is resumed." }
                 }
@@ -112,18 +117,12 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts) -> Page {
     Page { title: question.into(), main, refresh: Refresh::Never }
 }
 
-/// Keeps the action from affecting what has happened after this time.
-fn as_of(time: SystemTime) -> Markup {
-    let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    html! { input type="hidden" name="as_of" value=(time.as_micros()); }
-}
-
 fn is_from_absence(work: &UnfinishedSummary) -> bool {
     let is_skipped = work.obstacles.contains_key(&Obstacle::NeedsKey);
     !is_skipped && work.errors.iter().any(|it| it.cause == UnfinishedCause::WhileRetired)
 }
 
-/// What the action is about. Its hidden fields limit the action to that.
+/// What the action is about.
 fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
     let occurrence = facts.occurrence.as_ref().and_then(|it| it.as_ref().ok());
     let revoked = facts.lease.iter().flat_map(|it| &it.lease).find(|_| action == Action::Revoke);
@@ -145,42 +144,25 @@ fn subject(link: &Link, action: Action, facts: &Facts) -> Markup {
                 dd { (utc(it.period_start, "%F %T")) " to " (utc(it.period_end, "%F %T UTC")) }
                 dt { "Last outcome" } dd { (it.last_outcome) }
             }
+            @if let Some(reason) = &facts.pause { dt { "Paused" } dd { (reason) } }
             @if let Some(lease) = revoked {
-                dt { "Holder" }
-                dd {
-                    (lease.holder) ", token " (lease.fence_token)
-                    input type="hidden" name="token" value=(lease.fence_token);
-                }
+                dt { "Holder" } dd { (lease.holder) ", token " (lease.fence_token) }
             }
-            @if let Some((now, open)) = &facts.open {
+            @if let Some(open) = &facts.open {
                 dt { "Running" } dd { (count(open.iter().filter(|it| it.running).count() as u64)) }
                 dt { "Units of work" }
                 dd {
                     (count(open.len() as u64))
-                    // One unit is cancelled whatever has happened to it since.
                     @if link.lease.is_none() || link.key.is_none() {
-                        @if open.len() <= UNITS_SUBMITTED {
-                            @let ids = Vec::from_iter(open.iter().map(unit_id)).join(".");
-                            input type="hidden" name="units" value=(ids);
-                        } @else {
-                            (as_of(*now))
-                        }
                         @for unit in open.iter().take(UNITS_NAMED) {
                             small { (name(&unit.work_key)) " on " (name(&unit.lease)) }
                         }
                         @if open.len() > UNITS_NAMED { small { "and others" } }
                     }
-                    input type="hidden" name="shown" value=(open.len());
                 }
             }
             @if let Some(work) = &facts.work {
-                dt { "Unfinished" }
-                dd {
-                    (count(work.total - work.failing))
-                    // One unit is retried whatever has happened to it since.
-                    @if action == Action::Dismiss || link.key.is_none() { (as_of(work.now)) }
-                    input type="hidden" name="shown" value=(work.total - work.failing);
-                }
+                dt { "Unfinished" } dd { (count(work.total - work.failing)) }
                 @if work.failing > 0 { dt { "Failing" } dd { (count(work.failing)) } }
             }
         }

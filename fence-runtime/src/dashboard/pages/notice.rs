@@ -55,7 +55,7 @@ fn describe(notice: Notice, count: u64) -> (&'static str, String) {
             ("good", format!("Cancelled {work}. No write of it commits any more."))
         }
         Notice::PartlyCancelled => {
-            ("warn", format!("Cancelled {work}. The rest has ended meanwhile, or is still open."))
+            ("warn", format!("Cancelled {work}. The rest has ended or changed meanwhile."))
         }
         Notice::CompletedFirst => {
             ("warn", format!("Cancelled {work}. Other work was completed first: see the history."))

@@ -3,7 +3,6 @@
 use axum::Extension;
 use fence_runtime::{
     Work,
-    admin::Selector,
     dashboard::{Actor, Dashboard},
 };
 use fence_tests::{
@@ -14,7 +13,7 @@ use fence_tests::{
     servers::TestDb,
 };
 
-use super::client::{SAME_ORIGIN, add_overdue_job, get, post, send, with_leases};
+use super::client::{Form, SAME_ORIGIN, add_overdue_job, get, post, send, with_leases};
 
 const PAUSE: &str = "/?lease=a&action=pause";
 
@@ -75,7 +74,8 @@ async fn only_a_post_from_the_same_origin_acts<D: TestDb>(db: D) {
     // The second is behind a proxy that rewrites the host.
     for headers in [&[host, origin][..], &[("host", "pod:8080"), origin, SAME_ORIGIN[0]]] {
         post(&app, "/?lease=a&action=resume", "").await;
-        assert_eq!(send(&app, PAUSE, headers, Some("")).await.status, 303, "{headers:?}");
+        let fields = Form::open(&app, PAUSE).await.hidden_fields();
+        assert_eq!(send(&app, PAUSE, headers, Some(&fields)).await.status, 303, "{headers:?}");
     }
     assert!(is_paused(&db).await);
 }
@@ -99,10 +99,11 @@ async fn revoking_spares_a_run_that_started_after_the_confirmation<D: TestDb>(db
     let (_, app) = with_leases(&db, &["a"]).await;
     db.sql(format!("UPDATE fenced_job_leases SET leased_until = {}", D::UNEXPIRED)).await;
     let revoke = &get(&app, "/?lease=a").await.links("Revoke")[0];
-    get(&app, revoke).await.shows(200, &["Revoke this lease?", r#"name="token" value="1""#]);
+    let form = Form::open(&app, revoke).await;
+    form.page.shows(200, &["Revoke this lease?", "token 1"]);
     db.sql("UPDATE fenced_job_leases SET fence_token = 2").await;
-    post(&app, revoke, "token=1").await.shows(409, &["Nothing changed"]);
-    post(&app, revoke, "token=2").await.shows(200, &["was revoked"]);
+    form.submit("").await.shows(409, &["Nothing changed"]);
+    post(&app, revoke, "").await.shows(200, &["was revoked"]);
     assert_eq!(db.fence_token("a").await, 3);
 }
 
@@ -120,7 +121,7 @@ mod fenced_pool {
         let mut stale = db.session("attached").await;
         stale.ok(&owner.attach).await;
         let revoke = &get(&app, "/?lease=a").await.links("Revoke")[0];
-        post(&app, revoke, "token=1").await.shows(200, &["was revoked"]);
+        post(&app, revoke, "").await.shows(200, &["was revoked"]);
         stale.run("SELECT 1").await.unwrap_err();
     }
 }
@@ -177,10 +178,7 @@ async fn running_work_is_cancelled_from_its_lease_or_its_job() {
         let run = fence.start(hangs.ttl(HOUR).renew(OFTEN).work(work)).await.unwrap();
         let link = &get(&app, page).await.links("Cancel work")[0];
         get(&app, link).await.shows(200, &["Cancel this work?", "Running"]).lacks("<b>7");
-        // The form of a job leaves out what has changed since it was shown.
-        post(&app, link, "as_of=1&shown=1").await;
-        assert_eq!(fence.admin().open_work(&Selector::all()).await.unwrap().len(), 1);
-        post(&app, link, "shown=1").await.shows(200, &["Cancelled 1 unit"]).lacks("Cancel work");
+        post(&app, link, "").await.shows(200, &["Cancelled 1 unit"]).lacks("Cancel work");
         assert!(run.await.unwrap_err().is_lost());
     }
 }

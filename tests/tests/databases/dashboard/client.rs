@@ -71,13 +71,38 @@ pub(super) async fn get(app: &Router, url: &str) -> Reply {
     send(app, url, &[], None).await
 }
 
-/// Submits a form and follows the redirect.
-pub(super) async fn post(app: &Router, url: &str, form: &str) -> Reply {
-    let reply = send(app, url, SAME_ORIGIN, Some(form)).await;
-    match reply.headers.get("location") {
-        Some(next) => get(app, &format!("/{}", next.to_str().unwrap())).await,
-        None => reply,
+/// A form that is open in a browser.
+pub(super) struct Form {
+    pub(super) page: Reply,
+    app: Router,
+    url: String,
+}
+
+impl Form {
+    pub(super) async fn open(app: &Router, url: &str) -> Self {
+        Self { page: get(app, url).await, app: app.clone(), url: url.to_owned() }
     }
+
+    pub(super) fn hidden_fields(&self) -> String {
+        let inputs = self.page.html.split("<input type=\"hidden\" ").skip(1);
+        let fields = inputs.map(|input| Vec::from_iter(input.split('"').take(4)));
+        Vec::from_iter(fields.map(|parts| format!("{}={}", parts[1], parts[3]))).join("&")
+    }
+
+    /// Submits it with these typed fields, and follows the redirect.
+    pub(super) async fn submit(&self, typed: &str) -> Reply {
+        let fields = format!("{}&{typed}", self.hidden_fields());
+        let reply = send(&self.app, &self.url, SAME_ORIGIN, Some(&fields)).await;
+        match reply.headers.get("location") {
+            Some(next) => get(&self.app, &format!("/{}", next.to_str().unwrap())).await,
+            None => reply,
+        }
+    }
+}
+
+/// Opens a form, and submits it at once.
+pub(super) async fn post(app: &Router, url: &str, typed: &str) -> Reply {
+    Form::open(app, url).await.submit(typed).await
 }
 
 /// Released leases, and a dashboard with actions.

@@ -6,7 +6,7 @@ use axum::Router;
 use fence_runtime::{Work, dashboard::Dashboard};
 use fence_tests::{conformance, jobs::token_of, parked::HOUR, rows, servers::TestDb};
 
-use super::client::{add_overdue_job, add_unfinished, get, post, with_leases};
+use super::client::{Form, add_overdue_job, add_unfinished, get, post, with_leases};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_repeated_action_says_that_nothing_changed,
@@ -32,9 +32,9 @@ fn key(day: u8) -> String {
 
 /// Performs an action twice, as from two tabs.
 async fn repeat(db: &impl TestDb, app: &Router, url: &str, notice: &str, why: &str) {
-    post(app, url, "shown=1").await.shows(200, &[notice]);
+    post(app, url, "").await.shows(200, &[notice]);
     let entries = db.int(ENTRIES).await;
-    post(app, url, "shown=1").await.shows(409, &["Nothing changed", why]);
+    post(app, url, "").await.shows(409, &["Nothing changed", why]);
     assert_eq!(db.int(ENTRIES).await, entries, "{url}");
 }
 
@@ -97,8 +97,8 @@ async fn one_period_of_a_range_is_retried_or_dismissed<D: TestDb>(db: D) {
     assert_eq!(page.links(">Retry").len(), 1, "only the button for all of them");
 
     let one = |action, day| format!("/?lease=a&job=bill&key={}&action={action}", key(day));
-    post(&app, &one("dismiss", 5), "shown=1").await.shows(200, &["Dismissed 1 unit of"]);
-    post(&app, &one("retry", 9), "shown=1").await.shows(200, &["A retry of 1 unit of"]);
+    post(&app, &one("dismiss", 5), "").await.shows(200, &["Dismissed 1 unit of"]);
+    post(&app, &one("retry", 9), "").await.shows(200, &["A retry of 1 unit of"]);
     post(&app, &page.links("Dismiss all")[0], "").await.shows(200, &["Dismissed 401 units"]);
     let left = fence.admin().unfinished(&Default::default()).await.unwrap();
     assert_eq!((left.total, &*left.work[0].lease), (402, "b"));
@@ -113,7 +113,7 @@ async fn closing_one_unit_leaves_the_others<D: TestDb>(db: D) {
     let page = get(&app, "/?lease=a").await;
     let buttons = [page.links("Retire"), page.links("Cancel work")].concat();
     assert_eq!(buttons.len(), 1, "{buttons:?}");
-    post(&app, &buttons[0], "shown=1").await.shows(200, &["payout"]).lacks("Given up");
+    post(&app, &buttons[0], "").await.shows(200, &["payout"]).lacks("Given up");
     assert_eq!(db.int(UNFINISHED).await, 1);
 }
 
@@ -129,12 +129,11 @@ async fn a_form_requests_one_run<D: TestDb>(db: D) {
     assert_eq!(run_due().await, 1);
     let page = get(&app, "/?lease=a").await;
     for url in [&page.links("Rerun")[0], &page.links("Run now")[0]] {
-        let form = get(&app, url).await;
-        let time = form.lacks("already requested").html.split_once("as_of\" value=\"").unwrap().1;
-        let fields = format!("as_of={}", time.split('"').next().unwrap());
-        post(&app, url, &fields).await.shows(200, &["was requested"]);
+        let form = Form::open(&app, url).await;
+        form.page.lacks("already requested");
+        form.submit("").await.shows(200, &["was requested"]);
         assert_eq!(run_due().await, 1);
-        post(&app, url, &fields).await.shows(409, &["since the form was opened"]);
+        form.submit("").await.shows(409, &["since the form was opened"]);
         assert_eq!(run_due().await, 0);
     }
     get(&app, &page.links("Rerun")[0]).await.shows(200, &["A rerun was already requested"]);
@@ -177,23 +176,16 @@ async fn an_outage_before_the_action_changes_nothing<D: TestDb>(db: D) {
     }
 }
 
-/// The hidden fields of a page's form, as a browser submits them.
-async fn hidden_fields(app: &Router, url: &str) -> String {
-    let page = get(app, url).await;
-    let inputs = page.html.split("<input type=\"hidden\" ").skip(1);
-    let fields = inputs.map(|input| Vec::from_iter(input.split('"').take(4)));
-    Vec::from_iter(fields.map(|parts| format!("{}={}", parts[1], parts[3]))).join("&")
-}
-
 async fn a_cancellation_takes_the_listed_work_whatever_it_has_done_since<D: TestDb>(db: D) {
     let (_, app) = with_leases(&db, &["a"]).await;
     let payout =
         |key| rows::work("a", &format!("{}, work_key='{key}', updated_at=4e15", rows::ONCE));
     db.sql(payout("listed")).await;
     let url = "/?job=bill&action=cancel";
-    let form = hidden_fields(&app, url).await;
+    let form = Form::open(&app, url).await;
+    db.sql("UPDATE fenced_job_work SET attempts = 1, version = 2, updated_at = 5e15").await;
     db.sql(payout("new")).await;
-    post(&app, url, &form).await.shows(200, &["Cancelled 1 unit"]);
+    form.submit("").await.shows(200, &["Cancelled 1 unit"]);
     let cancelled = "SELECT max(work_key) FROM fenced_job_work WHERE cause = 'cancelled'";
     assert_eq!(db.text(cancelled).await.unwrap(), "listed");
 }
@@ -204,13 +196,13 @@ async fn a_retry_takes_no_work_that_was_given_up_since<D: TestDb>(db: D) {
     add_unfinished(&db, "a", 1, "failed: 503").await;
     add_unfinished(&db, "a", 2, "failed: 503").await;
     let url = "/?job=bill&action=retry";
-    let form = hidden_fields(&app, url).await;
-    // As if one was dismissed, and another has taken its place. Failing work needs no confirmation.
+    let form = Form::open(&app, url).await;
+    // As if one was dismissed, and another has taken its place.
     db.sql("UPDATE fenced_job_work SET updated_at = 4e15 WHERE work_key LIKE '1970-01-03%'").await;
     let failing =
         "required=1, attempts=1, owner_token='o', outcome='failed', backoff=1, retry_at=4e15";
     db.sql(rows::work("a", &format!("{failing}, updated_at=4e15"))).await;
-    post(&app, url, &form).await.shows(200, &["A retry of 2 units"]);
+    form.submit("").await.shows(200, &["A retry of 1 unit"]);
     let spared =
         "SELECT count(*) FROM fenced_job_work WHERE request_id IS NULL AND cause IS NOT NULL";
     assert_eq!(db.int(spared).await, 1);

@@ -8,7 +8,7 @@ use fence_runtime::{
 };
 use fence_tests::{conformance, rows, servers::TestDb};
 
-use super::client::{add_overdue_job, add_unfinished, get, post, send, with_leases};
+use super::client::{Form, add_overdue_job, add_unfinished, get, post, send, with_leases};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_job_is_found_and_its_work_dismissed_as_it_was_shown,
@@ -42,11 +42,10 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D)
         .shows(200, &["Leases of ", "2 of 2"])
         .lacks("secret");
 
-    let dismiss = &job.links("Dismiss")[0];
-    get(&app, dismiss).await.shows(200, &["Dismiss this work?", "name=\"as_of\"", "is down"]);
+    let dismiss = Form::open(&app, &job.links("Dismiss")[0]).await;
+    dismiss.page.shows(200, &["Dismiss this work?", "is down"]);
     add_unfinished(&db, "a", 2, "failed: later").await;
-    post(&app, &job.links("Retry")[0], "shown=2").await.shows(409, &["Nothing changed"]);
-    let after = post(&app, dismiss, "as_of=1&shown=2").await;
+    let after = dismiss.submit("").await;
     after.shows(200, &["Dismissed ", "<b>1</b>", "later"]).lacks("is down");
     post(&app, &job.links("Retire")[0], "").await.shows(200, &["retired on 2"]).lacks(">Retry<");
 }
@@ -59,7 +58,7 @@ async fn the_button_of_a_period_dismisses_only_that_period<D: TestDb>(db: D) {
     }
     let buttons = get(&app, "/?lease=a").await.links("Dismiss");
     let third = buttons.iter().find(|link| link.contains("1970-01-04")).unwrap_or(&buttons[0]);
-    post(&app, third, "as_of=100&shown=1").await.shows(200, &["Dismissed "]);
+    post(&app, third, "").await.shows(200, &["Dismissed "]);
 
     let left = get(&app, "/?lease=a").await;
     assert_eq!(left.links(">Dismiss").len(), 7, "one for each, and one for all");
@@ -184,9 +183,9 @@ async fn failing_work_has_an_age_and_a_retry<D: TestDb>(db: D) {
         &["Retry with failing work", "that is failing: ", ">1<", "Oldest required work", "2d 2h"],
     );
     let retry = &job.links("Retry")[0];
-    let counts = ["<dt>Unfinished</dt><dd>1", "value=\"1\"", "<dt>Failing</dt><dd>1", "no rates"];
+    let counts = ["<dt>Unfinished</dt><dd>1", "<dt>Failing</dt><dd>1", "no rates"];
     get(&app, retry).await.shows(200, &counts);
-    post(&app, retry, "shown=1").await.shows(200, &["was requested"]);
+    post(&app, retry, "").await.shows(200, &["was requested"]);
     assert_eq!(db.int("SELECT count(request_id) FROM fenced_job_work").await, 2);
 }
 

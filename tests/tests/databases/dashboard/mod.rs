@@ -12,3 +12,4 @@ mod failures;
 mod jobs;
 mod long_history;
 mod pages;
+mod stale_forms;
