@@ -178,7 +178,7 @@ impl<DB> Admin<DB> {
         wait: Duration,
     ) -> Result<Holder, Error> {
         let lease: &LeaseName = &name.parse()?;
-        // `once` work can start without a row, so a run that has none may be one of these.
+        // 0.11.0 can start `once` work without a row, so a run that has none may be one of these.
         let has_once = rows.iter().any(|row| row.kind == WorkKind::Once);
         let mut found = Holder::Idle;
         for _ in 0..TRIES {

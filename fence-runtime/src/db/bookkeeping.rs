@@ -65,6 +65,8 @@ pub(crate) struct WorkStart {
     pub(crate) has_earlier_steps: bool,
     /// The work may not start after all, so the lease must be released again.
     pub(crate) is_outdated: bool,
+    /// The lease's holder is known to be doing this work.
+    pub(crate) is_held_for_same_work: bool,
 }
 
 /// See [`Bookkeeping::after_release`].

@@ -76,6 +76,9 @@ pub enum RunError<E> {
         /// The error that the job returned.
         job: E,
     },
+    /// Required `once` work was not started, because the lease is held for other work. That is no
+    /// skip: nothing runs this work unless you call again.
+    Busy(Contended),
 }
 
 /// The current holder of a contended lease.
@@ -137,8 +140,8 @@ pub struct Superseded {
 }
 
 impl<E> RunError<E> {
-    /// Returns whether another run holds the lease. An error that the job passes on from a nested
-    /// run does not count.
+    /// Returns whether the job was skipped because another run holds the lease. An error that the
+    /// job passes on from a nested run does not count.
     #[must_use]
     pub fn is_contended(&self) -> bool {
         matches!(self, Self::Contended(_))
@@ -216,6 +219,7 @@ impl<E> RunError<E> {
             | Self::ShuttingDown(_)
             | Self::Stopped { .. }
             | Self::Uncommitted(_)
+            | Self::Busy(_)
             | Self::Fence(_) => None,
         }
     }
@@ -228,6 +232,7 @@ impl RunError<!> {
     pub(crate) fn of_job<E>(self) -> RunError<E> {
         match self {
             Self::Contended(it) => RunError::Contended(it),
+            Self::Busy(it) => RunError::Busy(it),
             Self::Done(it) => RunError::Done(it),
             Self::NotDue(it) => RunError::NotDue(it),
             Self::Superseded(it) => RunError::Superseded(it),
@@ -246,6 +251,11 @@ impl<E: fmt::Display> fmt::Display for RunError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Contended(contended) => contended.fmt(f),
+            Self::Busy(holder) => write!(
+                f,
+                "{holder}. It is held for other work, so this work was not started: call again, \
+                 or give the job the option `wait`"
+            ),
             Self::Done(done) => done.fmt(f),
             Self::NotDue(not_due) => not_due.fmt(f),
             Self::Superseded(superseded) => superseded.fmt(f),

@@ -133,7 +133,7 @@ pub(super) fn given_up(
     span: &Span,
 ) -> Option<Expected> {
     let owns_row = run.lease.loss().is_none_or(|loss| loss.keeps_row());
-    let attempt = RunWork::of(&run.id).stored_attempt().filter(|_| owns_row)?;
+    let attempt = RunWork::of(&run.id).attempt.as_ref().filter(|_| owns_row)?;
     let row = attempt.row();
     // After a step, this failure is the only one that counts.
     let is_forgiven = run.state.read(RunState::has_progressed) && row.max_attempts > Some(1);

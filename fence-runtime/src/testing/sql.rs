@@ -28,7 +28,7 @@ pub(crate) async fn end_delays(link: &mut Link<'_>, lease: &LeaseName) -> sqlx::
 
 /// Deletes the row of the run's work, which has its attempts and its backoff.
 pub(crate) async fn delete_attempts(link: &mut Link<'_>, id: &Identity) -> sqlx::Result<()> {
-    let Some(attempt) = RunWork::of(id).stored_attempt() else { return Ok(()) };
+    let Some(attempt) = &RunWork::of(id).attempt else { return Ok(()) };
     let values = values!(lease: id.name, key: attempt.row().work_key);
     link.write(List::of(&[DELETE_ATTEMPTS], &values)).await.map(drop)
 }

@@ -84,7 +84,7 @@ impl JobSpec {
             shared.seen.check_work(&name, rule, path)?;
         }
         let mut policy = work.policy(path).map_err(|error| error.of_lease(&name))?;
-        policy.is_planned |= caller == Caller::Scheduler;
+        policy.has_unique_name |= caller == Caller::Scheduler;
         shared.seen.check_schedule(&name, &policy, path)?;
         let work = work.query(shared.done_kept).map_err(|error| error.of_lease(&name))?;
         let history = shared.history;
@@ -114,6 +114,11 @@ impl JobSpec {
     /// The key of `once` work, and how long its completion record is kept.
     pub(super) fn once(&self) -> Option<(&Arc<str>, Option<Duration>)> {
         self.work.as_ref().map(|work| (&work.key, work.kept))
+    }
+
+    /// Whether only the caller can make sure that this work runs later, if it does not start now.
+    pub(super) fn depends_on_caller(&self) -> bool {
+        self.caller == Caller::Run && self.once().is_some() && self.policy.required.is_on()
     }
 
     /// The work row of a run that no schedule has made due.
@@ -200,7 +205,7 @@ impl JobSpec {
     pub(super) fn query(&self, attempt: Option<&Attempt>) -> Option<WorkQuery> {
         match attempt.filter(|_| self.policy.schedule.is_some()).map(|it| (it.row_state, it.row()))
         {
-            None | Some((RowState::Unplanned | RowState::AlreadyRunning, _)) => self.work.clone(),
+            None | Some((RowState::Unplanned, _)) => self.work.clone(),
             Some((RowState::Void, _)) => None,
             Some((RowState::New | RowState::Stored, row)) => Some(WorkQuery {
                 key: row.completion_key.as_str().into(),

@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
 };
@@ -11,29 +11,25 @@ use std::{
 use super::sql::{
     history::{FIND_SUCCESS, LOG_LATE_ERROR, LOG_LOST},
     steps,
-    transitions::{self, FIND_GIVEN_UP, FIND_HELD_BACK, READ_ATTEMPT},
+    transitions::{self, FIND_GIVEN_UP, FIND_HELD_BACK, FIND_SAME_WORK, READ_ATTEMPT},
 };
 use crate::{
-    base::model::{micros::micros, run_end::RunEnd, run_info::RunInfo, unused_steps::UnusedSteps},
+    base::model::{run_end::RunEnd, unused_steps::UnusedSteps},
     db::{
         AfterRelease, Bookkeeping, Claim, Identity, List, Response, Statement, Values, WorkStart,
         values,
     },
-    work::plan::{
-        attempt::{Attempt, RowState},
-        rows::{WorkKind, WorkRow},
-    },
+    work::plan::attempt::Attempt,
 };
 
 #[derive(Debug, Default)]
 pub(crate) struct RunWork {
-    /// What the acquire stores. `None` if attempts are not counted.
+    /// What the acquire stores. `None` for a job without a work key whose attempts are not counted.
     pub(crate) attempt: Option<Arc<Attempt>>,
     /// No plan has read the row of this `once` work, so the acquire checks that it may start.
     pub(crate) checks_row: bool,
-    /// Work that started without a row gets one at its first step, or when its job gives it up or
-    /// postpones it.
-    pub(crate) late_attempt: OnceLock<Arc<Attempt>>,
+    /// If the lease is held, the acquire finds out whether that is for this work.
+    pub(crate) checks_holder: bool,
     /// The run has read its steps.
     pub(crate) has_read_steps: AtomicBool,
     pub(crate) unused_steps: UnusedSteps,
@@ -44,25 +40,6 @@ impl RunWork {
         (&*id.bookkeeping as &dyn Any).downcast_ref().expect("every run is acquired with its work")
     }
 
-    /// The attempt that the acquire or the run has stored.
-    pub(crate) fn stored_attempt(&self) -> Option<&Arc<Attempt>> {
-        self.attempt.as_ref().or(self.late_attempt.get())
-    }
-
-    /// The attempt to store for work that has a key but no row yet.
-    pub(crate) fn missing_attempt(&self, id: &Identity, info: &RunInfo) -> Option<Arc<Attempt>> {
-        let key = info.work_key.as_ref()?;
-        if self.attempt.as_ref().is_some_and(|it| it.row().public_key().is_some()) {
-            return None;
-        }
-        let row = WorkRow {
-            retention: id.work.as_ref().and_then(|work| work.kept).map(micros),
-            attempts: 1,
-            ..WorkRow::new(id.name.as_str(), &info.job, WorkKind::Once, key, 0)
-        };
-        Some(Attempt::unplanned(RowState::AlreadyRunning, row, None).into())
-    }
-
     /// Whether the work is known to have used steps, in this run or an earlier one.
     pub(crate) fn has_steps(&self) -> bool {
         self.has_read_steps.load(SeqCst)
@@ -70,9 +47,8 @@ impl RunWork {
     }
 
     /// For a rerun, this is not the key of its completion record.
-    pub(super) fn work_key<'a>(&'a self, id: &'a Identity) -> Option<&'a str> {
-        let planned = self.attempt.as_ref().and_then(|it| it.row().public_key());
-        planned.or(id.work.as_ref().map(|work| &*work.key))
+    pub(super) fn work_key(&self) -> Option<&str> {
+        self.attempt.as_ref()?.row().public_key()
     }
 
     /// Whether the work may not start, if the acquire has stored this attempt.
@@ -97,7 +73,8 @@ impl Bookkeeping for RunWork {
             let run = values!(lease: claim.name, owner: claim.owner, work_key: key);
             list = list.and(&[READ_ATTEMPT], &run).and_if(self.has_history(), &[LOG_LOST], &run);
         }
-        list.and_if(self.checks_row, &[FIND_HELD_BACK], values)
+        list = list.and_if(self.checks_row, &[FIND_HELD_BACK], values);
+        list.and_if(self.checks_holder, &[FIND_SAME_WORK], values)
     }
 
     fn read_start(&self, response: &Response) -> sqlx::Result<WorkStart> {
@@ -108,6 +85,7 @@ impl Bookkeeping for RunWork {
             attempt,
             has_earlier_steps: response.int("has_earlier_steps")? == Some(1),
             is_outdated: self.is_outdated(attempt, is_held_back),
+            is_held_for_same_work: response.int("is_same_work")?.is_some(),
         })
     }
 
@@ -116,12 +94,11 @@ impl Bookkeeping for RunWork {
     }
 
     fn after_success(&self, id: &Identity) -> List {
-        let attempts = self.attempt.iter().chain(self.late_attempt.get());
-        attempts.map(|attempt| transitions::succeed(id, attempt)).collect()
+        self.attempt.iter().map(|attempt| transitions::succeed(id, attempt)).collect()
     }
 
     fn log_success(&self, id: &Identity) -> List {
-        match self.stored_attempt().and_then(|it| it.history) {
+        match self.attempt.as_ref().and_then(|it| it.history) {
             Some(history) => transitions::log_success(id, history, self.unused_steps.note()),
             None => List::default(),
         }
@@ -136,7 +113,7 @@ impl Bookkeeping for RunWork {
     }
 
     fn after_release(&self, claim: &Claim, end: Option<&RunEnd>) -> AfterRelease {
-        let Some(attempt) = self.stored_attempt() else { return AfterRelease::default() };
+        let Some(attempt) = &self.attempt else { return AfterRelease::default() };
         let statements = transitions::after_release(claim, attempt, end);
         let find_given_up = statements.has(&[FIND_GIVEN_UP]).then_some(FIND_GIVEN_UP);
         AfterRelease { statements, find_given_up }
@@ -146,6 +123,10 @@ impl Bookkeeping for RunWork {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::work::plan::{
+        attempt::RowState,
+        rows::{WorkKind, WorkRow},
+    };
 
     #[test]
     fn work_is_outdated_if_it_is_held_back_or_its_attempt_was_not_stored() {

@@ -137,9 +137,11 @@ impl Start<'_> {
     /// rows even of a job that usually starts without that.
     async fn plan(&self) -> Result<Result<Request, Refusal>, Error> {
         let Self { shared, job, .. } = *self;
-        if shared.pool.is_closed() || !(job.policy.is_planned || self.outdated_plans > 0) {
-            let attempt = shared.history.map(|_| job.unplanned_attempt(RowState::Unplanned));
-            let work = RunWork { attempt, checks_row: job.once().is_some(), ..RunWork::default() };
+        if shared.pool.is_closed() || !(job.policy.is_planned() || self.outdated_plans > 0) {
+            let checks_row = job.once().is_some();
+            let has_row = checks_row || shared.history.is_some();
+            let attempt = has_row.then(|| job.unplanned_attempt(RowState::Unplanned));
+            let work = RunWork { attempt, checks_row, ..RunWork::default() };
             return Ok(Ok(request(job.clone(), work)));
         }
         let Some((snapshot, plan)) = decide(shared, &[job], &self.completions).await?.pop() else {
@@ -172,7 +174,12 @@ impl Start<'_> {
                 }));
             }
         }
-        self.acquisition.after_refusal(refusal, floor).await
+        let is_busy = matches!(refusal, Refusal::Held { is_for_same_work: false, .. })
+            && self.job.depends_on_caller();
+        match self.acquisition.after_refusal(refusal, floor).await {
+            Err(RunError::Contended(holder)) if is_busy => Err(RunError::Busy(holder)),
+            retry => retry,
+        }
     }
 }
 
@@ -206,7 +213,8 @@ fn follow(
 }
 
 fn planned_request(job: JobSpec, attempt: Arc<Attempt>) -> Request {
-    request(job, RunWork { attempt: Some(attempt), ..RunWork::default() })
+    let checks_holder = job.depends_on_caller();
+    request(job, RunWork { attempt: Some(attempt), checks_holder, ..RunWork::default() })
 }
 
 fn request(job: JobSpec, work: RunWork) -> Request {

@@ -31,6 +31,7 @@ mod jobs;
 mod late_commits;
 mod log_lines;
 mod on_time;
+mod once_work;
 mod operator;
 mod outages;
 mod owed;

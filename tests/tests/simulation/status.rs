@@ -173,7 +173,7 @@ async fn the_history_changes_no_health<D: Settable>(db: D) {
         service.fail(error);
         service.wait(HOUR).await;
         for (fence, lease) in [(&service.fence, "without"), (&with_history, "with")] {
-            _ = fence.run(service.job(lease, Work::once(key))).await;
+            _ = fence.run(service.job(lease, Work::once(key).required(false))).await;
             let expected = if error.is_some() { Health::Failing } else { Health::Ok };
             assert_eq!(service.status(lease).await.0, expected, "{key} {lease} history");
         }

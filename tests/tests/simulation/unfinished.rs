@@ -341,7 +341,14 @@ async fn a_done_period_does_not_close_its_range<D: Settable>(db: D) {
     let (listed, first) = (service.listed().await, "2027-03-20T02:00:00");
     assert_eq!(listed, ["03-19 02:00..07-06 02:00 missed x109 0"]);
     let other = service.db.builder(service.pool.clone()).forget_done_after(DAY);
-    other.build().await.unwrap().run(service.job(LEASE, Work::once(first))).await.unwrap();
+    let other = other.build().await.unwrap();
+    let refused = other.run(service.job(LEASE, Work::once(first))).await.unwrap_err();
+    assert!(refused.to_string().contains("a range of missed periods"), "{refused}");
+    other.run(service.job(LEASE, Work::once("x"))).await.unwrap();
+    service
+        .db
+        .sql(format!("UPDATE fenced_job_done SET work_key = '{first}' WHERE work_key = 'x'"))
+        .await;
     service.wait(DAY * 30).await;
     service.fence.prune().await.unwrap();
     assert_eq!(service.listed().await, listed);

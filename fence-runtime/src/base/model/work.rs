@@ -267,7 +267,7 @@ impl Work {
         // A name from configuration may be the former one again.
         renamed_from.retain(|name| *name != job);
         let has_options = of_schedules.is_some() || retry.is_set() || !renamed_from.is_empty();
-        let is_planned = schedule.is_some() || has_options || required.is_on();
+        let has_unique_name = schedule.is_some() || has_options;
         Ok(Policy {
             job,
             renamed_from,
@@ -279,7 +279,7 @@ impl Work {
             delay,
             has_delay_option: self.delay.is_some(),
             start_within,
-            is_planned,
+            has_unique_name,
             is_continuous,
             reads_period: self.reads_period,
             fixed_period,
@@ -291,7 +291,7 @@ impl Work {
         match (self.required, &self.kind) {
             (Some(true), _) => Required::Yes,
             (Some(false), _) => Required::No,
-            (None, Kind::Once(..)) if self.retry.is_set() => Required::Yes,
+            (None, Kind::Once(..)) => Required::Yes,
             (None, _) if self.catch_up > 0 || self.reads_period => Required::Yes,
             (None, _) => Required::Unset,
         }
@@ -407,13 +407,20 @@ pub(crate) struct Policy {
     /// Also for a delay of zero, which turns off the wait for a period's last transactions.
     pub(crate) has_delay_option: bool,
     pub(crate) start_within: Option<Duration>,
-    /// Whether a run is planned from the job's rows, before it acquires the lease.
-    pub(crate) is_planned: bool,
+    /// Its schedule or its retries are found by its name, so no other job on its lease may have it.
+    pub(crate) has_unique_name: bool,
     pub(crate) is_continuous: bool,
     /// The macro has found `ctx.period()` in the job's body.
     pub(crate) reads_period: bool,
     /// Set by the test kit. The work is then a `once` key without a schedule.
     pub(crate) fixed_period: Option<Period>,
+}
+
+impl Policy {
+    /// Whether a run is planned from the job's rows, before it acquires the lease.
+    pub(crate) fn is_planned(&self) -> bool {
+        self.has_unique_name || self.required.is_on()
+    }
 }
 
 /// See [`Work::required`].

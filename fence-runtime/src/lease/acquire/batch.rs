@@ -160,8 +160,8 @@ impl Startable {
         let work = self.request.work.as_ref().map(|work| work.key.to_string());
         let start = WorkStart {
             attempt: is_started.then_some(self.attempt),
-            has_earlier_steps: false,
             is_outdated: !is_started,
+            ..WorkStart::default()
         };
         AcquireResponse { row, work, start, ..AcquireResponse::default() }
     }

@@ -45,6 +45,7 @@ pub(crate) enum Refusal {
         contended: Contended,
         sent: Instant,
         may_be_stalled: bool,
+        is_for_same_work: bool,
     },
     /// `holds_lease`: an earlier try, whose response was lost, has acquired the lease.
     Done {
@@ -100,7 +101,8 @@ pub(super) fn classify(sent: &Sent<'_>, response: AcquireResponse) -> Result<Won
             gap_lock: None,
         };
         let may_be_stalled = row.may_be_blocked();
-        return Err(Refusal::Held { contended, sent: sent.at, may_be_stalled });
+        let is_for_same_work = response.start.is_held_for_same_work;
+        return Err(Refusal::Held { contended, sent: sent.at, may_be_stalled, is_for_same_work });
     }
 
     Ok(Won {

@@ -101,7 +101,12 @@ impl Query {
             remaining: Duration::ZERO,
             gap_lock: Some(gap_lock.into()),
         };
-        Ok(Refusal::Held { contended, sent: sent.at, may_be_stalled: false })
+        Ok(Refusal::Held {
+            contended,
+            sent: sent.at,
+            may_be_stalled: false,
+            is_for_same_work: false,
+        })
     }
 
     async fn explain_missing_row(&self, link: &mut Link<'_>) -> sqlx::Result<Refusal> {

@@ -177,7 +177,7 @@ impl SeenLeases {
         policy: &Policy,
         path: &'static str,
     ) -> Result<(), Error> {
-        if !policy.is_planned {
+        if !policy.has_unique_name {
             return Ok(());
         }
         let checked = self.leases().entry(name).jobs.check(policy, path);

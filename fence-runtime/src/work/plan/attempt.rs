@@ -46,8 +46,6 @@ pub(crate) enum RowState {
     Stored,
     /// Nothing was read, so the database counts the attempt.
     Unplanned,
-    /// Nothing was read, and the run has already started without a row.
-    AlreadyRunning,
     /// It starts nothing: see [`Step::Confirm`](super::Step::Confirm).
     Void,
 }

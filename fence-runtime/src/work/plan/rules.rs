@@ -7,11 +7,7 @@ use super::{
     rows::{WorkKind, WorkRow, WorkState},
     snapshot::Snapshot,
 };
-use crate::base::model::{
-    micros::micros,
-    status_names::UnfinishedCause,
-    work::{Policy, Required},
-};
+use crate::base::model::{micros::micros, status_names::UnfinishedCause, work::Policy};
 
 /// How often a request is tried, unless the job has `max_attempts`.
 const REQUEST_ATTEMPTS: i64 = 3;
@@ -133,7 +129,6 @@ impl Rules<'_> {
     /// it is listed or has used steps.
     pub(super) fn is_required(&self, row: &WorkRow) -> bool {
         let by_options = match (row.kind, self.policy.required) {
-            (WorkKind::Once, Required::Unset) => self.is_scheduler() || row.required,
             (WorkKind::Once, required) => required.is_on(),
             (WorkKind::Occurrence, required) if row.ordinal.is_some() => {
                 let has_period = row.times().is_some_and(|times| !times.is_empty());

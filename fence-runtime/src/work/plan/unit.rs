@@ -47,6 +47,15 @@ pub(crate) fn plan_unit(snapshot: &Snapshot, rules: Rules<'_>, new: WorkRow) -> 
         let step = Step::Wait { until: None, why: Idle::Done(done.clone()) };
         return Plan { step, changes: Changes { work, ..Changes::new() } };
     }
+    // A success would delete the row, and with it the record of all its periods.
+    if let Some(range) = stored.filter(|row| row.units > 1) {
+        let message = format!(
+            "the work key {} starts a range of missed periods of the job `{}`. Use another key",
+            quoted(&range.work_key, 190),
+            range.job
+        );
+        return Step::Fail(Error::new(ErrorKind::Config, message)).into();
+    }
     let mut plan = plan_row(snapshot, rules, stored.unwrap_or(&new).clone());
     if let Step::Start(start) = &mut plan.step {
         start.row.retention = new.retention;

@@ -10,10 +10,7 @@ use super::transitions;
 use crate::{
     db::{Identity, Link, List, Row, StepRecord, Values, statements, values, values::SecretJson},
     work::{
-        plan::{
-            attempt::Attempt,
-            rows::{WorkRow, new_version},
-        },
+        plan::rows::{WorkRow, new_version},
         run_work::RunWork,
         sql::Columns,
     },
@@ -147,15 +144,14 @@ fn progress(id: &Identity, backoff: i64) -> List {
 }
 
 fn of_work(id: &Identity) -> Values {
-    values!(..id.values(), key: RunWork::of(id).work_key(id))
+    values!(..id.values(), key: RunWork::of(id).work_key())
 }
 
 /// Marks the run's work and returns its row and its records, or `None` if the run has lost its
-/// lease. A run whose work has no row yet needs the `new` attempt. It is safe to repeat.
+/// lease. It is safe to repeat.
 pub(crate) async fn load(
     link: &mut Link<'_>,
     id: &Identity,
-    new: Option<&Arc<Attempt>>,
 ) -> sqlx::Result<Option<(WorkRow, Vec<Record>)>> {
     let values = of_work(id);
     let is_rerun = RunWork::of(id)
@@ -163,7 +159,7 @@ pub(crate) async fn load(
         .as_ref()
         .is_some_and(|it| it.row().completion_key != it.row().work_key);
     let list = List::of(&[LOCK_HELD], &values)
-        .then(transitions::mark_steps(id, new))
+        .then(transitions::mark_steps(id))
         .and_if(is_rerun, &[FORGET_COMPLETED], &values)
         .and(&[READ_MARK, READ_STEPS], &values);
     let response = link.write(list.durable(true)).await?;

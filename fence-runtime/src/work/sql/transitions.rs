@@ -13,7 +13,7 @@
 //! An operator's requests and dismissals change many rows at once, and are in
 //! `admin/sql/work.rs`.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use super::{
     history::{self, LOG_CANCEL, LOG_NOTE, LOG_RELEASE, LOG_START, LOG_SUCCESS},
@@ -108,8 +108,8 @@ statements! {
         WHERE lease_name = {if_held} AND work_key = $work_key AND version = $version
             AND {if_saved} IS NOT NULL AND {is_not_done}";
 
-    /// This and the next count an attempt that has read nothing: it needs a number in the history,
-    /// or its run has started. Postponed `once` work gets its deadline, as it does from a plan.
+    /// This and the next count an attempt that has read nothing: it has a work key, or needs a
+    /// number in the history. Postponed `once` work gets its deadline, as it does from a plan.
     START_UNPLANNED = "
         UPDATE {work} SET first_due_at = COALESCE(first_due_at,
                 CASE WHEN kind = 'once' AND {is_postponed} THEN {now} + $longest_delay END),
@@ -118,8 +118,7 @@ statements! {
             backoff = 0, retry_at = CASE WHEN retry_at IS NOT NULL THEN {now} END,
             owner_token = $owner, started_at = {now}, outcome = NULL
         WHERE lease_name = {if_live} AND work_key = $work_key AND state <> 'dismissed'
-            AND ($is_late = 1 OR NOT {is_held_back})
-            AND COALESCE(owner_token, '') <> $owner AND {is_not_done}";
+            AND NOT {is_held_back} AND COALESCE(owner_token, '') <> $owner AND {is_not_done}";
 
     START_NEW_UNPLANNED = "
         INSERT INTO {work} (lease_name, work_key, job, kind, state, required, has_steps,
@@ -141,6 +140,14 @@ statements! {
         SELECT CASE WHEN state = 'dismissed' OR {is_held_back} THEN 1 ELSE 0 END AS is_held_back,
             has_steps AS has_earlier_steps
         FROM {work} WHERE lease_name = $lease AND work_key = $work";
+
+    /// The lease's holder has started this work, or has completed it since the lease was read.
+    pub(crate) FIND_SAME_WORK = "
+        SELECT 1 AS is_same_work FROM {leases} l WHERE l.lease_name = $lease
+            AND (EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = $lease AND w.work_key = $work
+                    AND w.owner_token = l.owner_token)
+                OR EXISTS (SELECT 1 FROM {done} d
+                    WHERE d.lease_name = $lease AND d.work_key = $work))";
 
     /// Before a run's first step. From then on the work is required.
     MARK_STEPS = "
@@ -324,28 +331,16 @@ pub(crate) fn start(Claim { name, owner, .. }: &Claim, attempt: &Attempt, holder
     );
     let values = values!(
         ..base, ..row.values(), owner_token: owner, run_job: row.job, public_key: row.public_key(),
-        is_late: *row_state == RowState::AlreadyRunning,
         longest_delay: Retry::default().longest_delay(),
     );
     let list = schedules::apply(changes, &base, history.is_some());
     let list = match row_state {
         RowState::New => list.and(&[START_NEW], &values.with_new_version()),
         RowState::Stored => list.and(&[START], &values),
-        RowState::Unplanned | RowState::AlreadyRunning => {
-            list.and(&[START_UNPLANNED, START_NEW_UNPLANNED], &values)
-        }
+        RowState::Unplanned => list.and(&[START_UNPLANNED, START_NEW_UNPLANNED], &values),
         RowState::Void => return List::default(),
     };
     list.and_if(history.is_some(), &[LOG_START], &values)
-}
-
-/// Stores the attempt of a run that has started without one, unless the run has lost its lease.
-pub(crate) async fn start_late(
-    link: &mut Link<'_>,
-    claim: &Claim,
-    attempt: &Attempt,
-) -> sqlx::Result<()> {
-    link.write(start(claim, attempt, "")).await.map(drop)
 }
 
 /// The values of the statements that follow a start.
@@ -358,14 +353,11 @@ fn of_run(Claim { name, owner, .. }: &Claim, attempt: &Attempt) -> Values {
     )
 }
 
-/// For a transaction that holds the fence's lock, before the run's first step. It stores the `new`
-/// attempt of work that has no row.
+/// For a transaction that holds the fence's lock, before the run's first step.
 #[cfg_attr(not(feature = "steps"), allow(dead_code))]
-pub(super) fn mark_steps(id: &Identity, new: Option<&Arc<Attempt>>) -> List {
-    let claim = id.claim();
-    let Some(attempt) = new.or(RunWork::of(id).attempt.as_ref()) else { return List::default() };
-    let started = new.map(|new| start(&claim, new, "")).unwrap_or_default();
-    started.and(&[MARK_STEPS], &of_run(&claim, attempt))
+pub(super) fn mark_steps(id: &Identity) -> List {
+    let Some(attempt) = &RunWork::of(id).attempt else { return List::default() };
+    List::of(&[MARK_STEPS], &of_run(&id.claim(), attempt))
 }
 
 /// For a transaction that holds the fence's lock, has released the lease, and completes the run.

@@ -77,9 +77,7 @@ async fn a_stale_owner_records_nothing<D: TestDb>(db: D) {
         Point::AfterTransaction(1),
         Point::AfterEffect(1),
     ];
-    for (point, (state, records, calls)) in
-        points.into_iter().zip([(0, 0, 0), (1, 0, 0), (1, 1, 0), (1, 1, 1)])
-    {
+    for (point, (records, calls)) in points.into_iter().zip([(0, 0), (0, 0), (1, 0), (1, 1)]) {
         db.sql("DELETE FROM fenced_job_steps; DELETE FROM fenced_job_work").await;
         let called = Arc::new(Mutex::new(0));
         let counted = called.clone();
@@ -96,10 +94,7 @@ async fn a_stale_owner_records_nothing<D: TestDb>(db: D) {
         let taken = testing::takeover(&fence, stale, point, fence.run(token_of(LEASE)));
         assert!(taken.await.unwrap().0.unwrap_err().is_lost(), "{point}");
         let marks = db.int("SELECT count(*) FROM fenced_job_work").await;
-        assert_eq!(
-            (marks, db.int(RECORDS).await, *called.lock().unwrap()),
-            (state, records, calls)
-        );
+        assert_eq!((marks, db.int(RECORDS).await, *called.lock().unwrap()), (1, records, calls));
     }
 }
 

@@ -98,7 +98,7 @@ async fn run_reports_both_decisions_and_waits_for_a_postponement<D: Settable>(db
         let Err(RunError::GivenUp(error)) = run().await else { panic!("{at} is not given up") };
         assert_eq!(error.to_string(), "closed account");
         assert_eq!(service.status(&at.to_string()).await.0, Health::GivenUp);
-        assert_eq!(service.listed().await.len(), usize::from(has_steps));
+        assert_eq!(service.listed().await.len(), usize::from(at < 3), "`once` work is required");
         run().await.unwrap();
         assert_eq!(provider.calls().len(), 3);
     }

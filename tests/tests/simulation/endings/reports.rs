@@ -107,7 +107,7 @@ async fn the_hook_sees_each_end_once<D: Settable>(db: D) {
     seen.lock().unwrap().sort();
     let expected = [
         "crash 1 true lost",
-        "handler 1 false failed: closed accou",
+        "handler 1 true failed: closed accou",
         "limit 1 true failed: transfer: 50",
         "period 1 true failed: transfer: 50",
         "refused 1 true failed: closed accou",

@@ -88,7 +88,7 @@ async fn work_is_done_once<D: TestDb>(db: D) {
     let held = Owner::start(&db, "c", LEASE).await.unwrap();
     is_done(a.run(november()).await, 1);
     let other = a.run(token_of(LEASE).work(Work::once("2027-01"))).await;
-    assert!(other.unwrap_err().is_contended());
+    assert!(matches!(other, Err(RunError::Busy(_))), "{other:?}");
     held.end().await.unwrap();
 }
 
