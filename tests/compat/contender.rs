@@ -1,5 +1,5 @@
 //! One variant of the benchmark `side_by_side`, which compiles it against several releases. It may
-//! therefore use only the API of 549b891, except behind the feature `format-6`.
+//! therefore use only the API of c950d53, except behind the feature `format-6`.
 //!
 //! `contender URL WORKLOAD JOBS` prints 0 when it is ready, and then the number of jobs that it has
 //! finished in each round. A `burst` starts its rounds by its schedule. Transactions, steps and
@@ -75,7 +75,7 @@ impl Rounds {
     }
 }
 
-#[fenced_job(lease = "tenant:{row}", cron = "*/12 * * * * *", tz = "UTC")]
+#[fenced_job(lease = "tenant:{row}", cron = "*/12 * * * * *", tz = "UTC", required = false)]
 async fn scheduled<DB: Dialect>(
     ctx: &FenceCtx<DB>,
     row: usize,
@@ -88,12 +88,12 @@ async fn scheduled<DB: Dialect>(
     Ok(())
 }
 
-#[fenced_job(lease = "tenant:{row}", cron = "* * * * *", tz = "UTC")]
+#[fenced_job(lease = "tenant:{row}", cron = "* * * * *", tz = "UTC", required = false)]
 async fn quick<DB: Dialect>(ctx: &FenceCtx<DB>, row: usize) -> Result<(), Error> {
     ctx.complete(async |tx| tx.terminal(DB::write(row)).await.map(drop)).await
 }
 
-#[fenced_job(lease = "tenant:{row}", cron = "*/2 * * * *", tz = "UTC")]
+#[fenced_job(lease = "tenant:{row}", cron = "*/2 * * * *", tz = "UTC", required = false)]
 async fn slow<DB: Dialect>(ctx: &FenceCtx<DB>, row: usize) -> Result<(), Error> {
     tokio::time::sleep(Duration::from_millis(200)).await;
     ctx.complete(async |tx| tx.terminal(DB::write(row)).await.map(drop)).await

@@ -63,7 +63,7 @@ mod jobs {
     use fence_runtime::{Error, Fence, FenceCtx, fenced_job};
     use sqlx::{PgPool, Postgres};
 
-    #[fenced_job(lease = "billing", every = "1d")]
+    #[fenced_job(lease = "billing", every = "1d", required = true)]
     async fn bill(ctx: &FenceCtx<Postgres>) -> Result<(), Error> {
         let invoice = sqlx::query("INSERT INTO invoices VALUES (DEFAULT, 'daily', 100)");
         ctx.complete(async |tx| tx.terminal(invoice).await).await?;

@@ -113,9 +113,9 @@ impl<DB: Backend, T, E> Job<'_, DB, T, E> {
         self.with(|options| options.fenced_pool(true))
     }
 
-    /// Which piece of work it does.
+    /// Which piece of work it does. A schedule has the defaults that the macro gives to a sweep.
     pub fn work(mut self, work: Work) -> Self {
-        self.work = work;
+        self.work = work.ignores_period();
         self
     }
 

@@ -4,6 +4,8 @@
 #[cfg(unix)]
 #[path = "layout/breaks.rs"]
 mod breaks;
+#[path = "layout/context_methods.rs"]
+mod context_methods;
 #[path = "layout/copies.rs"]
 mod copies;
 #[path = "layout/examples.rs"]

@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub(super) fn expand(job: &Job) -> TokenStream {
-    let Job { item: Item { attrs, vis, sig, body }, options, context, returns, params } = job;
+    let Job { item: Item { attrs, vis, sig, body }, options, context, returns, params, .. } = job;
     let krate = &options.krate;
     let private = quote!(#krate::__private);
     // A short alias for `private` inside the constructor, unlikely to clash with a name in user

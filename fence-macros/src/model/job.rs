@@ -5,7 +5,11 @@ use quote::ToTokens;
 use syn::{Signature, Type};
 
 use crate::{
-    check::{body, lossy_calls, pool_writes},
+    check::{
+        body, lossy_calls,
+        period::{self, ContextUse},
+        pool_writes,
+    },
     diag::Errors,
     function::{
         item::Item,
@@ -23,6 +27,8 @@ pub(crate) struct Job {
     pub(crate) context: Type,
     pub(crate) returns: Type,
     pub(crate) params: Params,
+    /// `None` without a schedule.
+    pub(crate) context_use: Option<ContextUse>,
 }
 
 impl Job {
@@ -42,6 +48,9 @@ impl Job {
         let Some((context, returns)) = check(&item.sig, errors) else {
             return Err(item.into_token_stream());
         };
+        let has_schedule = matches!(options.work, Some(Work::Cron(..) | Work::Every { .. }));
+        let is_stated = options.policy.required.is_some() || options.policy.has_catch_up();
+        let context_use = has_schedule.then(|| period::context_use(&item, is_stated, errors));
         lossy_calls::refuse(&mut item, &options.krate, options.shared_key());
         body::refuse_in_job(&mut item);
         pool_writes::refuse(&mut item, &options.krate);
@@ -61,7 +70,7 @@ impl Job {
             key.check_parameters(&params, errors);
             key.check_braces(&params, errors);
         }
-        Ok(Self { item, options, context, returns, params })
+        Ok(Self { item, options, context, returns, params, context_use })
     }
 }
 

@@ -83,6 +83,10 @@ impl Policy {
         }
     }
 
+    pub(crate) fn has_catch_up(&self) -> bool {
+        self.catch_up.as_ref().is_some_and(|count| count.literal != Some(0))
+    }
+
     /// The job's own name is `name`, or else that of its function.
     pub(crate) fn check_former_names(&self, function: &Ident, errors: &mut Errors) {
         let own = self.name.clone().unwrap_or_else(|| names::plain(function));

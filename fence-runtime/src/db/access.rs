@@ -26,7 +26,8 @@ pub(crate) async fn check(conn: &mut Conn, tables: &Tables, role: Role) -> Resul
         return Err(wrong(why));
     }
     let mut probes = Vec::new();
-    for (name, privileges) in needed(tables, role) {
+    let unused = tables.name(objects::PERIOD_READERS);
+    for (name, privileges) in needed(tables, role).filter(|(name, _)| *name != unused) {
         // SQLite has no privileges.
         let privileges = if dialect.syntax() == Syntax::Sqlite { &["SELECT"] } else { privileges };
         probes.extend(privileges.iter().map(|privilege| probe(&name, privilege)));

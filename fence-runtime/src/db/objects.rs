@@ -21,6 +21,8 @@ const DELETE: Privileges = &["SELECT", "DELETE"];
 const WRITE: Privileges = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
 pub(super) const LEASES: &str = "fenced_job_leases";
+/// Only release 0.11.0 uses it. The GRANT has it for a rolling deploy, but nothing checks it.
+pub(super) const PERIOD_READERS: &str = "fenced_job_period_readers";
 /// The records of `.migrate()`. A service's own migration tool does not create them.
 pub(super) const MIGRATIONS: &str = "fenced_job_migrations";
 
@@ -39,7 +41,7 @@ pub(super) const TABLES: &[Table] = &[
     table("fenced_job_import", READ, READ),
     table("fenced_job_live_names", WRITE, DELETE),
     table("fenced_job_delays", ADD_AND_DELETE, READ),
-    table("fenced_job_period_readers", ADD, READ),
+    table(PERIOD_READERS, ADD, READ),
     optional(MIGRATIONS),
     // The import reads these two. On SQLite, migration 8 rebuilds the first through the third.
     optional("fenced_job_state"),
@@ -84,7 +86,8 @@ const fn optional(name: &'static str) -> Table {
 
 /// The names of the tables that every fence needs.
 pub(super) fn in_use() -> impl Iterator<Item = &'static str> {
-    TABLES.iter().filter(|table| !table.of_service.is_empty()).map(|table| table.name)
+    let granted = TABLES.iter().filter(|table| !table.of_service.is_empty());
+    granted.map(|table| table.name).filter(|name| *name != PERIOD_READERS)
 }
 
 /// The names of all tables and views.

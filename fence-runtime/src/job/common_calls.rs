@@ -1,7 +1,5 @@
 //! The calls that most jobs need.
 
-use std::sync::atomic::Ordering::SeqCst;
-
 use super::context::FenceCtx;
 use crate::{
     base::{
@@ -52,8 +50,8 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// The occurrence that this run is for, with the one before and the one after it. Select rows
     /// by these times instead of the clock, so that a late run or a rerun covers the right period.
     ///
-    /// A job that calls this is [`required`](crate::Work::required) by default, and
-    /// [waits](crate::Work::delay) for its period's last transactions.
+    /// A job whose own body calls this is [`required`](crate::Work::required) by default,
+    /// and [waits](crate::Work::delay) for its period's last transactions.
     ///
     /// # Errors
     /// [`ErrorKind::Config`] if the job has neither `cron` nor `every`, or was triggered while no
@@ -71,7 +69,6 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
             false => "the job has no period: give it the option `cron` or `every`",
         };
         let info = &self.run().info;
-        self.run().has_read_period.store(true, SeqCst);
         info.period.clone().ok_or_else(|| self.run().id.error(ErrorKind::Config, message))
     }
 }

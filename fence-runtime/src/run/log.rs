@@ -147,7 +147,7 @@ pub(super) fn given_up(
         work_key: run.info.work_key.as_deref().map(str::to_owned),
         attempt: run.info.attempt.unwrap_or(1),
         error: end.outcome.clone(),
-        is_required: row.required || RunWork::of(&run.id).has_steps() || run.makes_job_required(),
+        is_required: row.required || RunWork::of(&run.id).has_steps(),
         ..given_up_event(&run.id.name, row, &reason)
     };
     let error = error_text(error, LONGEST_ERROR);

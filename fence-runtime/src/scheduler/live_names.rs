@@ -54,7 +54,7 @@ impl LiveNames {
             self.pairs.remove(&pair);
             self.declared.insert(pair);
         }
-        let is_required = rules.policy.required.is_on_if(snapshot.reads_period());
+        let is_required = rules.policy.required;
         for other_job in snapshot.other_names.iter().cloned() {
             self.add(id, other_job, is_required);
         }

@@ -11,7 +11,7 @@ use crate::{
             micros::micros,
             run_info::RunInfo,
             status_names::RequestKind,
-            work::{Policy, Required, Work, WorkQuery},
+            work::{Policy, Work, WorkQuery},
         },
         telemetry::{Telemetry, reporting::Reporting},
     },
@@ -118,7 +118,7 @@ impl JobSpec {
 
     /// Whether only the caller can make sure that this work runs later, if it does not start now.
     pub(super) fn depends_on_caller(&self) -> bool {
-        self.caller == Caller::Run && self.once().is_some() && self.policy.required.is_on()
+        self.caller == Caller::Run && self.once().is_some() && self.policy.required
     }
 
     /// The work row of a run that no schedule has made due.
@@ -243,8 +243,6 @@ impl JobSpec {
             other_names: bound_names.chain(&self.policy.renamed_from).cloned().collect(),
             work_key,
             attempt: number.map(|number| number.try_into().unwrap_or(u32::MAX)),
-            reads_period: self.policy.reads_period || attempt.is_some_and(|it| it.reads_period),
-            is_required_unset: self.policy.required == Required::Unset,
             period: period.or_else(|| self.policy.fixed_period.clone()),
             backoff_after_progress: (!is_first_try).then(|| self.rules().backoff(1)),
             is_continuous: self.policy.is_continuous,

@@ -68,7 +68,7 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
             Kind::Continuous => return Work::unnamed().name(name).backoff(BACKOFF, BACKOFF),
         };
         #[cfg(feature = "release")]
-        let work = work.delay(Duration::from_hours(self.0.delay_hours));
+        let work = work.required(true).delay(Duration::from_hours(self.0.delay_hours));
         work.name(name).max_attempts(*max_attempts).backoff(BACKOFF, BACKOFF)
     }
 

@@ -51,7 +51,7 @@ impl<J: FencedJob> FencedJob for Edited<J> {
     }
 
     fn work(&self) -> Work {
-        self.1.clone().unwrap_or_else(|| self.0.work())
+        self.1.clone().map(Work::reads_period).unwrap_or_else(|| self.0.work())
     }
 
     async fn run(

@@ -15,7 +15,7 @@ use crate::{
 
 conformance! { on sqlite, postgres, mysql, mariadb:
     a_row_that_commits_after_its_period_is_counted,
-    a_call_in_a_helper_makes_later_runs_wait,
+    a_job_that_passes_its_context_on_waits,
     other_runs_start_at_once,
 }
 
@@ -80,12 +80,10 @@ async fn a_row_that_commits_after_its_period_is_counted<D: Settable>(db: D) {
     assert!(took < WAIT, "the wait is at most a tenth of the period, but the run took {took:?}");
 }
 
-async fn a_call_in_a_helper_makes_later_runs_wait<D: Settable>(db: D) {
+async fn a_job_that_passes_its_context_on_waits<D: Settable>(db: D) {
     witness::real_time(&db, Duration::from_secs(2)).await;
-    let mut service = Service::new(db).await;
-    time_to_run(&service, in_helper).await;
+    let service = Service::new(db).await;
     service.wait(DAY - HALF_AN_HOUR).await;
-    service.restart().await;
     let started = Instant::now();
     service.fence.run(in_helper()).await.unwrap();
     let tenth_of_max_runtime = Duration::from_secs(2);

@@ -101,10 +101,7 @@ impl<D: Settable> World<D> {
                 let (setup, name, job_name, declares) =
                     stage.lock().unwrap().as_ref().map(read).unwrap();
                 let is_optional = stage.lock().unwrap().as_ref().unwrap().is_optional;
-                // The job reads its period, so without the option it would become required.
-                let by_default = (setup.catch_up == 0).then_some(false);
-                let required =
-                    if is_optional { Some(false) } else { setup.required.or(by_default) };
+                let required = if is_optional { Some(false) } else { setup.required };
                 let (stage, now, hangs) = (stage.clone(), now.clone(), hangs.clone());
                 let job: Job<'static, D::Db, (), anyhow::Error> =
                     job(format!("{name}:{tenant}"), move |ctx| {

@@ -16,10 +16,6 @@ pub(crate) struct RunInfo {
     pub(crate) period: Option<Period>,
     pub(crate) rerun_id: Option<String>,
     pub(crate) is_continuous: bool,
-    /// The macro or an earlier run has found that the job reads its period.
-    pub(crate) reads_period: bool,
-    /// No option decides whether the job is required, so reading its period does.
-    pub(crate) is_required_unset: bool,
     /// The backoff once the run has recorded a step. `None` if there is no earlier failure or
     /// postponement to clear then.
     #[cfg_attr(not(feature = "steps"), allow(dead_code))]

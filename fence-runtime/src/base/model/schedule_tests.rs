@@ -253,7 +253,11 @@ fn starts_is_local_unless_it_has_an_offset() {
         ("2027-07-01 06:30:00-03", "2027-07-01T09:30Z"),
         ("2027-07-01T06:30+05:30", "2027-07-01T01:00Z"),
     ] {
-        let policy = Work::cron("@daily", "Europe/Berlin").starts(text).policy("job").unwrap();
+        let policy = Work::cron("@daily", "Europe/Berlin")
+            .required(true)
+            .starts(text)
+            .policy("job")
+            .unwrap();
         assert_eq!(policy.starts, micros(expected), "{text}");
     }
 }

@@ -37,7 +37,8 @@ pub struct Work {
     delay: Option<Duration>,
     start_within: Option<Duration>,
     is_continuous: bool,
-    reads_period: bool,
+    /// Whether the job calls `ctx.period()`. `None`: code that the macro does not see may do so.
+    reads_period: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -70,7 +71,7 @@ impl Work {
             delay: None,
             start_within: None,
             is_continuous: false,
-            reads_period: false,
+            reads_period: None,
         }
     }
 
@@ -139,7 +140,15 @@ impl Work {
     #[doc(hidden)]
     #[must_use]
     pub const fn reads_period(mut self) -> Self {
-        self.reads_period = true;
+        self.reads_period = Some(true);
+        self
+    }
+
+    /// The macro calls this for a scheduled job whose body neither does that nor passes `ctx` on.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn ignores_period(mut self) -> Self {
+        self.reads_period = Some(false);
         self
     }
 
@@ -253,7 +262,6 @@ impl Work {
             let message = "`required` requires `once`, `cron` or `every`: add one";
             return Err(Error::new(ErrorKind::Config, message));
         }
-        let required = self.requirement();
         let job = match &self.name {
             Some(name) => check_job(name).map(|()| name.clone())?,
             None => default_name(path),
@@ -266,6 +274,13 @@ impl Work {
         renamed_from.iter().try_for_each(|name| check_job(name))?;
         // A name from configuration may be the former one again.
         renamed_from.retain(|name| *name != job);
+        let required = self.is_required();
+        if schedule.is_some() && !required && self.required.or(self.reads_period).is_none() {
+            let message = "does a missed period matter? Add `.required(true)` to the job's `Work` \
+                           if each period must be done, or `.required(false)` if the next run \
+                           makes up for a missed one";
+            return Err(Error::new(ErrorKind::Config, message));
+        }
         let has_options = of_schedules.is_some() || retry.is_set() || !renamed_from.is_empty();
         let has_unique_name = schedule.is_some() || has_options;
         Ok(Policy {
@@ -277,24 +292,18 @@ impl Work {
             required,
             starts,
             delay,
-            has_delay_option: self.delay.is_some(),
+            waits_for_commits: self.delay.is_none() && self.reads_period != Some(false),
             start_within,
             has_unique_name,
             is_continuous,
-            reads_period: self.reads_period,
             fixed_period,
         })
     }
 
     /// Known even if the work is invalid.
-    pub(crate) fn requirement(&self) -> Required {
-        match (self.required, &self.kind) {
-            (Some(true), _) => Required::Yes,
-            (Some(false), _) => Required::No,
-            (None, Kind::Once(..)) => Required::Yes,
-            (None, _) if self.catch_up > 0 || self.reads_period => Required::Yes,
-            (None, _) => Required::Unset,
-        }
+    pub(crate) fn is_required(&self) -> bool {
+        let by_default = self.is_once() || self.catch_up > 0 || self.reads_period == Some(true);
+        self.required.unwrap_or(by_default)
     }
 
     /// Replaces the schedule with one of its occurrences. The run reports any error.
@@ -319,7 +328,7 @@ impl Work {
             starts: None,
             delay: None,
             start_within: None,
-            reads_period: false,
+            reads_period: Some(false),
             ..self
         }
     }
@@ -399,19 +408,17 @@ pub(crate) struct Policy {
     pub(crate) schedule: Option<Schedule>,
     pub(crate) catch_up: u32,
     pub(crate) retry: Retry,
-    pub(crate) required: Required,
+    pub(crate) required: bool,
     /// In microseconds since 1970; 0 without the option.
     pub(crate) starts: i64,
     /// In microseconds; 0 without the option.
     pub(crate) delay: i64,
-    /// Also for a delay of zero, which turns off the wait for a period's last transactions.
-    pub(crate) has_delay_option: bool,
+    /// The job may read its period and has no `delay`, so it waits for the period's last commits.
+    pub(crate) waits_for_commits: bool,
     pub(crate) start_within: Option<Duration>,
     /// Its schedule or its retries are found by its name, so no other job on its lease may have it.
     pub(crate) has_unique_name: bool,
     pub(crate) is_continuous: bool,
-    /// The macro has found `ctx.period()` in the job's body.
-    pub(crate) reads_period: bool,
     /// Set by the test kit. The work is then a `once` key without a schedule.
     pub(crate) fixed_period: Option<Period>,
 }
@@ -419,28 +426,7 @@ pub(crate) struct Policy {
 impl Policy {
     /// Whether a run is planned from the job's rows, before it acquires the lease.
     pub(crate) fn is_planned(&self) -> bool {
-        self.has_unique_name || self.required.is_on()
-    }
-}
-
-/// See [`Work::required`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) enum Required {
-    #[default]
-    No,
-    /// Not required, unless a run turns out to read its period.
-    Unset,
-    Yes,
-}
-
-impl Required {
-    pub(crate) fn is_on(self) -> bool {
-        self == Self::Yes
-    }
-
-    /// The same, given whether a run of the job has read its period.
-    pub(crate) fn is_on_if(self, reads_period: bool) -> bool {
-        self == Self::Yes || (self == Self::Unset && reads_period)
+        self.has_unique_name || self.required
     }
 }
 

@@ -1,9 +1,6 @@
 //! A run that has acquired its lease, as its context, its transactions and its caller share it.
 
-use std::sync::{
-    Arc, OnceLock, Weak,
-    atomic::{AtomicBool, Ordering::SeqCst},
-};
+use std::sync::{Arc, OnceLock, Weak, atomic::AtomicBool};
 
 use futures_util::future::BoxFuture;
 use tokio::{
@@ -42,8 +39,6 @@ pub(crate) struct Run {
     pub(crate) commits: OwnCommits,
     /// When the job's body may start, if it must wait for its period's last transactions.
     pub(crate) starts_at: Option<Instant>,
-    /// The job has called `ctx.period()`.
-    pub(crate) has_read_period: AtomicBool,
     /// Set when the job's body ends or begins to linger, whichever comes first.
     pub(crate) body_end: OnceLock<BodyEnd>,
     /// The test kit may drop it, to simulate a crash.
@@ -78,7 +73,6 @@ impl Run {
             state,
             commits: OwnCommits::default(),
             starts_at: None,
-            has_read_period: false.into(),
             body_end: OnceLock::new(),
             is_under_test: false.into(),
         }
@@ -86,13 +80,6 @@ impl Run {
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
         &self.state.telemetry
-    }
-
-    /// Whether this run makes its job required, by being the first to read its period.
-    pub(crate) fn makes_job_required(&self) -> bool {
-        self.info.is_required_unset
-            && self.info.period.is_some()
-            && self.has_read_period.load(SeqCst)
     }
 
     /// Shows the keeper that the run's task is not blocked.

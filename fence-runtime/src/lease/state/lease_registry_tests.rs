@@ -34,7 +34,7 @@ fn checker() -> impl Fn(&'static str, Work) -> Result<(), String> {
 }
 
 fn daily(hour: u64) -> Work {
-    Work::every(Duration::from_hours(24), Duration::from_hours(hour))
+    Work::every(Duration::from_hours(24), Duration::from_hours(hour)).ignores_period()
 }
 
 #[test]
@@ -68,10 +68,14 @@ fn cron_jobs_on_one_lease_need_distinct_keys() {
         ("0 2 29 2 *", "0 * * * SUN", false),
     ] {
         let check = checker();
-        assert_eq!(check("a", Work::cron(a, "UTC")), Ok(()));
+        assert_eq!(check("a", Work::cron(a, "UTC").ignores_period()), Ok(()));
         for _ in 0..2 {
-            assert_eq!(check("b", Work::cron(b, "Asia/Tokyo")).is_ok(), is_allowed, "{a}, {b}");
-            assert_eq!(check("a", Work::cron(a, "UTC")), Ok(()));
+            assert_eq!(
+                check("b", Work::cron(b, "Asia/Tokyo").ignores_period()).is_ok(),
+                is_allowed,
+                "{a}, {b}"
+            );
+            assert_eq!(check("a", Work::cron(a, "UTC").ignores_period()), Ok(()));
         }
     }
 }
@@ -81,7 +85,8 @@ fn cron_jobs_on_one_lease_need_distinct_keys() {
 fn cron_jobs_can_change_and_swap_their_times() {
     let check = checker();
     let steps = [("a", 1), ("a", 2), ("a", 1), ("b", 2), ("a", 2), ("b", 1), ("a", 2)];
-    let allowed =
-        steps.map(|(job, hour)| check(job, Work::cron(format!("0 {hour} * * *"), "UTC")) == Ok(()));
+    let allowed = steps.map(|(job, hour)| {
+        check(job, Work::cron(format!("0 {hour} * * *"), "UTC").ignores_period()) == Ok(())
+    });
     assert_eq!(allowed, [true, true, true, true, false, true, true]);
 }

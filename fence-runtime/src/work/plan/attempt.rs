@@ -25,8 +25,6 @@ pub(crate) struct Attempt {
     pub(crate) valid: RangeInclusive<i64>,
     /// The option `delay`, in microseconds.
     pub(crate) start_delay: i64,
-    /// An earlier run has shown that the job reads its period.
-    pub(crate) reads_period: bool,
     /// The retention of the history, if it is on.
     pub(crate) history: Option<Duration>,
     /// The row's version after the release. A release that is repeated recognizes its work by it.
@@ -75,7 +73,6 @@ impl Attempt {
             other_names: snapshot.other_names.clone(),
             valid,
             start_delay,
-            reads_period: snapshot.reads_period(),
             history,
             released_version: new_version(),
             succeeded_version: new_version(),

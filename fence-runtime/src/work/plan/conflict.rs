@@ -96,7 +96,7 @@ pub(super) fn sightings(of: &Snapshot, rules: Rules<'_>, schedule: &Schedule) ->
         lease: of.lease_name.clone(),
         job: rules.policy.job.clone(),
         other_job: stored.job.as_str().into(),
-        is_required: rules.policy.required.is_on_if(stored.reads_period),
+        is_required: rules.policy.required,
         is_declared: Some(rules.is_own_name(&stored.job)),
         live_since: of.now,
         lifetime: end.map_or(0, |end| end - of.now),

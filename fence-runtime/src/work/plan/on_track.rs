@@ -32,7 +32,6 @@ pub(crate) struct OnTrack {
     assigned_until: i64,
     done_at: i64,
     schedule_id: u16,
-    reads_period: bool,
     /// See [`ScheduleRow::hash_of_options`].
     options: u32,
 }
@@ -49,7 +48,6 @@ impl OnTrack {
             assigned_until: stored.assigned_until?,
             done_at: attempt.row().started_at?,
             schedule_id: stored.schedule_id.try_into().ok()?,
-            reads_period: stored.reads_period,
             options: stored.hash_of_options(),
         };
         // After an edit, the last period or the next one may not be a regular one.
@@ -89,7 +87,6 @@ impl OnTrack {
             ordinal: self.ordinal,
             span_start: Some(end),
             version: self.version.get(),
-            reads_period: self.reads_period,
             ..ScheduleRow::new(lease, self.schedule_id.into(), &rules.policy.job, end)
         };
         row.set_options(rules);

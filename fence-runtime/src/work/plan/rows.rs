@@ -88,8 +88,6 @@ pub(crate) struct ScheduleRow {
     pub(crate) starts_at: Option<i64>,
     /// From `fenced_job_delays`. It is 0 without the option, and if the query has not read it.
     pub(crate) start_delay: i64,
-    /// From `fenced_job_period_readers`: a run has called `ctx.period()` outside the job's body.
-    pub(crate) reads_period: bool,
     pub(crate) has_max_runtime: bool,
     pub(crate) has_scheduler: bool,
 

@@ -128,11 +128,11 @@ impl Rules<'_> {
     /// The options can make a period required, but never lower that. Other work stays required once
     /// it is listed or has used steps.
     pub(super) fn is_required(&self, row: &WorkRow) -> bool {
-        let by_options = match (row.kind, self.policy.required) {
-            (WorkKind::Once, required) => required.is_on(),
-            (WorkKind::Occurrence, required) if row.ordinal.is_some() => {
+        let by_options = match row.kind {
+            WorkKind::Once => self.policy.required,
+            WorkKind::Occurrence if row.ordinal.is_some() => {
                 let has_period = row.times().is_some_and(|times| !times.is_empty());
-                has_period && (required.is_on() || row.required)
+                has_period && (self.policy.required || row.required)
             }
             _ => false,
         };

@@ -167,7 +167,7 @@ impl ScheduleRow {
     pub(super) fn set_options(&mut self, rules: Rules<'_>) {
         let policy = rules.policy;
         (self.job, self.delay) = (policy.job.to_string(), None);
-        self.required = policy.required.is_on_if(self.reads_period);
+        self.required = policy.required;
         self.catch_up = policy.catch_up.into();
         self.max_attempts = policy.retry.max_attempts().map(i64::from);
         self.starts_at = Some(policy.starts).filter(|at| *at != 0);

@@ -105,11 +105,6 @@ impl Snapshot {
         self.work.iter().filter(move |row| id.is_some() && row.schedule_id == id)
     }
 
-    /// See [`ScheduleRow::reads_period`].
-    pub(crate) fn reads_period(&self) -> bool {
-        self.schedule.as_ref().is_some_and(|it| it.reads_period)
-    }
-
     pub(crate) fn has_dismissed_steps(&self) -> bool {
         self.details.as_ref().is_some_and(|it| it.has_dismissed_steps)
     }

@@ -43,7 +43,7 @@ const DAY: i64 = 24 * HOUR;
 const START: i64 = 20_000 * DAY;
 
 fn daily() -> Work {
-    Work::every(Duration::from_hours(24), Duration::ZERO).name("bill")
+    Work::every(Duration::from_hours(24), Duration::ZERO).ignores_period().name("bill")
 }
 
 fn policy(work: &Work) -> Policy {

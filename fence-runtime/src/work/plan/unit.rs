@@ -77,7 +77,7 @@ pub(crate) fn plan_request(snapshot: &Snapshot, rules: Rules<'_>, id: &str) -> P
         let work = vec![(Transition::Remove, row.clone())];
         return Plan { step: Step::Again, changes: Changes { work, ..Changes::new() } };
     }
-    if row.kind == WorkKind::Extra && rules.policy.required.is_on_if(snapshot.reads_period()) {
+    if row.kind == WorkKind::Extra && rules.policy.required {
         return cancel(snapshot, id, NO_EXTRA_RUN);
     }
     if row.kind == WorkKind::Occurrence && !row.has_valid_period() {

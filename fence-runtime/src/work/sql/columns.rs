@@ -143,7 +143,7 @@ columns! { ScheduleRow as "s":
     max_attempts starts_at has_max_runtime has_scheduler assigned_until last_key ordinal next_due_at
     span_start span_first_due_at early_from skipped_key registered_at due_after retired_at
     retired_name resumed_at edited_at newer_schedule succeeded_at on_track_at overdue_at version
-    updated_at; error delay + start_delay reads_period
+    updated_at; error delay + start_delay
 }
 columns! { NameRow as "n": lease_name job schedule_id is_shared bound_at }
 columns! {

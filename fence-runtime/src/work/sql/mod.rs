@@ -1,7 +1,7 @@
 //! The SQL of work.
 //!
-//! A transaction locks a lease's rows in this order: generation, lease, schedule, delay, period
-//! reader, work, history, steps. A batch takes its leases in name order.
+//! A transaction locks a lease's rows in this order: generation, lease, schedule, delay, work,
+//! history, steps. A batch takes its leases in name order.
 //!
 //! A write that depends on another table selects its key with a subquery. If that finds nothing,
 //! InnoDB locks nothing. With the same test as a further condition, MariaDB would wait for the row.
@@ -16,7 +16,6 @@ pub(crate) mod finished;
 pub(crate) mod handover;
 pub(crate) mod history;
 pub(crate) mod live_names;
-pub(crate) mod period_readers;
 pub(crate) mod prune;
 pub(crate) mod requests;
 pub(crate) mod schedules;
@@ -46,8 +45,7 @@ fn fragments() -> Fragments {
     ];
     let lists = [
         ("{is_postponed}", transitions::is_postponed("")),
-        ("{s.*}", ScheduleRow::selected() + ", {reads_period} AS reads_period"),
-        ("{reads_period}", period_readers::READS_PERIOD.to_owned()),
+        ("{s.*}", ScheduleRow::selected()),
         ("{n.*}", NameRow::selected()),
         ("{p.*}", Span::selected()),
         ("{w.*}", WorkRow::selected()),

@@ -12,7 +12,7 @@ use crate::workload::{AT_ONCE, JOBS, Workload};
 /// In seconds: the time that the scheduler gets to register the jobs.
 const REGISTRATION: u64 = 12;
 
-#[fenced_job(lease = "tenant:{row}", cron = schedule.clone(), tz = "UTC")]
+#[fenced_job(lease = "tenant:{row}", cron = schedule.clone(), tz = "UTC", required = false)]
 async fn update(
     ctx: &FenceCtx<Postgres>,
     row: i64,

@@ -45,7 +45,7 @@ impl<T> Payout<'_, T> {
     }
 
     pub fn with_work(self, work: Work) -> Self {
-        Self { work, ..self }
+        Self { work: work.ignores_period(), ..self }
     }
 }
 

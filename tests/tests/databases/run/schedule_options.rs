@@ -90,10 +90,11 @@ fn options_reach_the_work() {
         (fields(tenant()).work(), at_three.clone()),
         (computed(3).work(), at_three),
         (literal().work(), Work::cron("@daily", "UTC").name("b").backoff(minute, minute * 2)),
-        (unnamed().work(), Work::unnamed().max_attempts(5)),
     ] {
-        assert_eq!(format!("{found:?}"), format!("{expected:?}"));
+        assert_eq!(format!("{found:?}"), format!("{:?}", expected.ignores_period()));
     }
+    let expected = Work::unnamed().max_attempts(5);
+    assert_eq!(format!("{:?}", unnamed().work()), format!("{expected:?}"));
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use std::time::{Duration, SystemTime};
 
 use fence_runtime::{
-    Admin, Error, ErrorKind, Work,
+    Admin, ErrorKind, Work,
     admin::{HistoryQuery, Selector, StatusQuery, UnfinishedQuery},
 };
 use fence_tests::{
     conformance,
-    jobs::{half_done, job, token_of},
+    jobs::{half_done, token_of},
     servers::TestDb,
 };
 
@@ -55,13 +55,10 @@ async fn the_printed_grant_is_enough_for_every_feature<D: TestDb>(db: D) {
     let yearly = || Work::every(YEAR, Duration::ZERO).starts(SystemTime::UNIX_EPOCH + YEAR * 50);
     fence.run(token_of("delayed").work(yearly().delay(YEAR)).generation(1)).await.unwrap();
     assert!(fence.run(half_done("steps")).await.unwrap_err().to_string().ends_with("closed"));
-    let reads_period = job("reader", |ctx| Box::pin(async { ctx.period().map(drop) }));
-    fence
-        .run::<fence_tests::jobs::Job<'_, D::Db, (), Error>>(reads_period.work(yearly()))
-        .await
-        .unwrap();
     fence.released().await;
-    assert_eq!(db.int(format!("SELECT count(*) FROM {prefix}fenced_job_period_readers")).await, 1);
+    // A replica of the last release reads this table.
+    let readers = format!("SELECT 1 FROM {prefix}fenced_job_period_readers");
+    D::run(&mut pool.acquire().await.unwrap(), &readers).await.unwrap();
     let runs = fence.scheduler().job(|| token_of("due").work(yearly())).run_due().await.unwrap();
     assert_eq!(runs.succeeded, 1);
     fence.admin().retire(&"delayed".parse().unwrap(), None, "why").await.unwrap();
@@ -71,9 +68,12 @@ async fn the_printed_grant_is_enough_for_every_feature<D: TestDb>(db: D) {
 
 async fn each_privilege_is_checked<D: TestDb>(db: D) {
     db.fence().await;
-    let (user, pool) = create_user(&db, &GRANTS).await;
+    // The last grant is only for the last release.
+    let (_, needed) = GRANTS.split_last().unwrap();
+    let (user, pool) = create_user(&db, needed).await;
     let service = || fence_tests::builder(pool.clone());
-    for (privileges, table) in GRANTS.map(|it| it.split_once(" ON ").unwrap()) {
+    service().build().await.unwrap();
+    for (privileges, table) in needed.iter().map(|it| it.split_once(" ON ").unwrap()) {
         for privilege in privileges.split(", ") {
             db.sql(format!("REVOKE {privilege} ON {table} FROM {user}")).await;
             let error = service().build().await.expect_err(privilege);
@@ -139,12 +139,12 @@ async fn a_login_that_may_not_migrate_is_told_both_steps<D: TestDb>(db: D) {
 }
 
 async fn a_hidden_table_may_also_be_missing<D: TestDb>(db: D) {
-    load(&db, 9).await;
-    let (user, pool) = create_user(&db, &GRANTS[..13]).await;
+    load(&db, 8).await;
+    let (user, pool) = create_user(&db, &GRANTS[..12]).await;
     let service = || fence_tests::builder(pool.clone());
     let error = service().build().await.unwrap_err();
     let message = error.to_string();
-    assert!(message.contains("period_readers") && message.contains("`fence migrate`"), "{error}");
+    assert!(message.contains("delays") && message.contains("`fence migrate`"), "{error}");
     db.fence().await;
     // On PostgreSQL, the migration copies the privileges.
     if D::NAME != "postgres" {

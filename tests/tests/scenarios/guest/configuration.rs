@@ -1,6 +1,10 @@
 //! A job takes its durations and counts from the service's configuration.
 
-use std::{future::pending, ops::Range, time::Duration};
+use std::{
+    future::pending,
+    ops::Range,
+    time::{Duration, SystemTime},
+};
 
 use fence_runtime::{
     Error, ErrorKind, FenceCtx, FencedJob, Lease, RunError, admin::StatusQuery, fenced_job,
@@ -23,12 +27,13 @@ struct Config {
     backoff: Option<Range<Duration>>,
     attempts: Option<u32>,
     catch_up: u32,
+    starts: Option<SystemTime>,
 }
 
 #[fenced_job(
     lease = "tenant:{tenant}", every = 8760 * HOUR, offset = config.offset, ttl = config.ttl,
     renew = config.renew, wait = config.wait, max_runtime = config.limit, backoff = config.backoff,
-    max_attempts = config.attempts, catch_up = config.catch_up,
+    max_attempts = config.attempts, catch_up = config.catch_up, starts = config.starts,
 )]
 async fn configured(_: &FenceCtx<Sqlite>, tenant: usize, config: Config) -> Result<(), Error> {
     Ok(())
@@ -66,6 +71,7 @@ fn an_expression_has_the_meaning_of_its_literal() {
         backoff: Some(6 * SECOND..7 * SECOND),
         attempts: Some(8),
         catch_up: 10,
+        starts: None,
     };
     let literals = settings_of!(
         every = "365d",
@@ -76,10 +82,13 @@ fn an_expression_has_the_meaning_of_its_literal() {
         max_runtime = "4s",
         backoff = "6s..7s",
         max_attempts = 8,
-        catch_up = 10
+        catch_up = 10,
+        required = true
     );
     assert_eq!(settings(configured(1, config.clone())), literals);
-    assert_eq!(settings(configured(1, Config::default())), settings_of!(every = "365d"));
+    // An expression for `catch_up` makes the job required, whatever its value.
+    let defaults = settings_of!(every = "365d", required = true);
+    assert_eq!(settings(configured(1, Config::default())), defaults);
     let literals = settings_of!(max_runtime = "4s", backoff = "1s", max_attempts = 3);
     assert_eq!(settings(config.hang(SECOND)), literals);
     assert_eq!(settings_of!(backoff = 2 * HOUR), settings_of!(backoff = "2h"));
@@ -124,7 +133,8 @@ async fn an_invalid_value_rejects_only_its_job() {
         ("`catch_up`", Config { catch_up: u32::MAX, ..base() }),
     ];
     let mut configs = Vec::from_iter(invalid.iter().map(|(_, config)| config.clone()));
-    let extreme = Config { wait: huge, limit: huge, attempts: Some(u32::MAX), ..base() };
+    let starts = Some(SystemTime::now() - 8760 * HOUR);
+    let extreme = Config { wait: huge, limit: huge, attempts: Some(u32::MAX), starts, ..base() };
     fence.run(configured(99, extreme.clone())).await.unwrap();
     configs.push(extreme);
 

@@ -101,7 +101,7 @@ async fn the_closing_counts_every_entry<D: Jobs>(db: D) {
 
 async fn an_offset_in_place_of_the_delay_loses_entries<D: Jobs>(db: D) {
     let mut service = Service::new(db).await;
-    service.edit = Some(Work::every(24 * HOUR, 3 * HOUR).required(true));
+    service.edit = Some(Work::every(24 * HOUR, 3 * HOUR).required(true).ignores_period());
     run_four_days(&service).await;
     let since = START + DAY + 3 * 3600;
     let second_day = Closing { since, until: since + DAY, counted: 22, booked: 24 };

@@ -1,4 +1,4 @@
-//! A required period that keeps failing, and the cases that resemble it but must stay quiet.
+//! A period that keeps failing, and the cases that resemble it but must stay quiet.
 
 use std::time::Duration;
 

@@ -32,15 +32,17 @@ fn of_row(row: &str) -> Vec<Case> {
     match Vec::from_iter(row.trim_matches('|').split('|').map(str::trim))[..] {
         ["scheduled", "no replica starts it any more", "5 minutes"] => vec![monthly(&idle_for(5))],
         [
-            "scheduled, required",
+            "scheduled",
             "every attempt fails at once",
             "65 minutes, or one period if that is shorter",
         ] => vec![
             monthly(&failing_for(65)),
+            Case { work: Work::cron("@monthly", "UTC").name("paged"), ..monthly(&failing_for(65)) },
+            given_up(every(1200), &failing_for_a_period(20)),
             given_up(every(1200).required(true), &failing_for_a_period(20)),
         ],
         [
-            "scheduled, required",
+            "scheduled",
             "every attempt fails after two hours",
             "17 hours, or one period if that is shorter",
         ] => {
@@ -52,11 +54,7 @@ fn of_row(row: &str) -> Vec<Case> {
                 given_up(every(7200).required(true), &into_next_period),
             ]
         }
-        [
-            "scheduled, required",
-            "every attempt fails, with a `backoff` of 6 hours",
-            "up to 42 hours",
-        ] => {
+        ["scheduled", "every attempt fails, with a `backoff` of 6 hours", "up to 42 hours"] => {
             let work = Work::cron("@monthly", "UTC").required(true).backoff(HOUR * 6, HOUR * 6);
             let ops = [Plan, NextMonth, FailFor(37 * 60), Sample, FailFor(5 * 60 + 1), Sample];
             vec![overdue(work, &ops)]
@@ -67,9 +65,6 @@ fn of_row(row: &str) -> Vec<Case> {
             "at most one period and 5 minutes",
         ] => {
             vec![overdue(every(1200).catch_up(9), &failing_for(25))]
-        }
-        ["scheduled, not required", "every attempt fails", "one period"] => {
-            vec![given_up(every(7200), &failing_for_a_period(120))]
         }
         ["`once`", "every attempt fails", "65 minutes"] => {
             vec![overdue(Work::once("pay"), &failing_for(65))]

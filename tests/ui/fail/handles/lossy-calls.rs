@@ -7,7 +7,7 @@ async fn add(_: &mut SqliteTransaction<'_>, _key: &str) -> Result<(), Error> {
     Ok(())
 }
 
-#[fenced_job(lease = "ui:handles", every = "1d")]
+#[fenced_job(lease = "ui:handles", every = "1d", required = true)]
 async fn job(ctx: &FenceCtx<Sqlite>) -> Result<(), Error> {
     let key = ctx.idempotency_key("charge");
     ctx.complete(async |tx| add(&mut tx.connection().begin().await?, &key).await).await

@@ -254,8 +254,8 @@ fn keeps_being_postponed(clock: &Clock, Attempt { is_postponed, .. }: &Attempt) 
     )
 }
 
-/// `w` is a required period that nothing would give up before the next one is due, which can take a
-/// month. With the default backoff, its eighth attempt fails about an hour after the first.
+/// `w` is a period that nothing would give up before the next one is due, which can take a month.
+/// With the default backoff, its eighth attempt fails about an hour after the first.
 ///
 /// The time of the first failure is not stored. So that quick retries after a late start stay
 /// quiet, the backoff serves as an estimate of it. Under `run` or `repeat`, a job may have none.
@@ -277,7 +277,7 @@ fn period_keeps_failing(tables: &Tables, clock: &Clock, attempt: &Attempt) -> St
         )
     };
     format!(
-        "CASE WHEN w.required = 1 AND w.ordinal IS NOT NULL AND w.max_attempts IS NULL \
+        "CASE WHEN w.ordinal IS NOT NULL AND w.max_attempts IS NULL \
             AND w.state IN ('waiting', 'running') AND NOT {is_postponed} \
             AND w.attempts >= {FAILURES} AND w.period_end + {delay} < {due_before} \
          THEN CASE WHEN {} IS NOT NULL THEN {} \

@@ -9,7 +9,7 @@ use crate::base::model::work::Work;
 
 #[test]
 fn downtime_skips_what_catch_up_does_not_cover() {
-    let hourly = Work::every(hours(1), hours(0)).required(true);
+    let hourly = Work::every(hours(1), hours(0)).ignores_period().required(true);
     check([
         case(
             "only the latest occurrence runs",

@@ -34,7 +34,7 @@ fn a_new_job_has_a_first_period() {
         #[cfg(feature = "cron")]
         case(
             "`cron` waits for its next occurrence",
-            new(Work::cron("0 0 * * *", "UTC")).at("Tue 12:00"),
+            new(Work::cron("0 0 * * *", "UTC").ignores_period()).at("Tue 12:00"),
             "waits until Wed",
         ),
         case(

@@ -40,7 +40,7 @@ fn a_moved_job_neither_repeats_time_nor_leaves_a_gap() {
 
 #[test]
 fn a_new_length_runs_its_latest_occurrence_at_once() {
-    let hourly = || Work::every(hours(1), hours(0));
+    let hourly = || Work::every(hours(1), hours(0)).ignores_period();
     check([
         case(
             "from the end of the last period",
@@ -63,8 +63,8 @@ fn a_new_length_runs_its_latest_occurrence_at_once() {
 #[cfg(feature = "cron")]
 #[test]
 fn an_edit_of_cron_makes_no_past_time_due() {
-    let utc = |expression| Work::cron(expression, "UTC");
-    let midnight = |zone| Work::cron("0 0 * * *", zone);
+    let utc = |expression| Work::cron(expression, "UTC").ignores_period();
+    let midnight = |zone| Work::cron("0 0 * * *", zone).ignores_period();
     let moved_west = || healthy(midnight("Europe/Berlin")).deploy(midnight("America/New_York"));
     check([
         case(

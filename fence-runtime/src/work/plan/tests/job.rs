@@ -39,7 +39,7 @@ pub(super) fn hours(count: u64) -> Duration {
 
 /// A required job that is due each day at this hour.
 pub(super) fn daily_at(hour: u64) -> Work {
-    Work::every(hours(24), hours(hour)).required(true)
+    Work::every(hours(24), hours(hour)).ignores_period().required(true)
 }
 
 pub(super) fn required() -> Work {

@@ -73,8 +73,11 @@ fn another_schedule_needs_renamed_from() {
 #[test]
 fn a_period_is_skipped_if_another_job_has_used_its_key() {
     let second_on_tuesday = |is_required| {
-        let first = Work::cron("0 0 * * *", "UTC");
-        let second = Work::cron("0 0 * * MON,TUE,FRI", "UTC").name("report").required(is_required);
+        let first = Work::cron("0 0 * * *", "UTC").ignores_period();
+        let second = Work::cron("0 0 * * MON,TUE,FRI", "UTC")
+            .ignores_period()
+            .name("report")
+            .required(is_required);
         let both = healthy(first.clone()).deploy(second.clone()).succeeds();
         both.at("Tue").deploy(first).succeeds().deploy(second)
     };

@@ -123,7 +123,8 @@ async fn formats_3_and_4_are_upgraded<D: TestDb>(db: D) {
 }
 
 async fn no_earlier_format_is_used_before_it_is_migrated<D: TestDb>(db: D) {
-    for format in 2..=9 {
+    // Format 10 has only added a table that is no longer used.
+    for format in 2..=8 {
         let db = db.another().await;
         load(&db, format).await;
         let of_fence = builder(&db).build().await.unwrap_err();

@@ -81,7 +81,7 @@ async fn postgres_a_job_without_every_runs_although_the_period_is_done() {
         ctx.transaction(async |tx| query(create).execute(tx.executor()).await).await?;
         Ok(())
     }
-    #[fenced_job(lease = "events:partitions", every = "1d")]
+    #[fenced_job(lease = "events:partitions", every = "1d", required = false, delay = "0s")]
     async fn daily(ctx: &FenceCtx<Postgres>) -> anyhow::Result<()> {
         add_partition(ctx).await
     }
