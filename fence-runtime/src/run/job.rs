@@ -7,10 +7,10 @@ use futures_util::{
     FutureExt,
     future::{Either, select},
 };
-use tokio::{sync::oneshot, task::unconstrained, time::sleep_until};
+use tokio::{sync::oneshot, task::unconstrained};
 use tracing::Instrument;
 
-use super::{Judged, completion, conclude, interruption, release};
+use super::{Judged, await_start, completion, conclude, interruption, release};
 use crate::{
     base::{
         error::{Error, ErrorKind},
@@ -103,12 +103,7 @@ pub(crate) async fn execute<J: FencedJob>(
     if let Some(read_only) = shared.read_only.get() {
         read_only.update_options();
     }
-    let drained = if fenced_pool::run::needs_drain(shared, &run) {
-        fenced_pool::run::drain(shared, &run).instrument(shared.telemetry.fence_span()).await
-    } else {
-        Ok(())
-    };
-    let not_driven = match drained {
+    let not_driven = match await_start(shared, &run).await {
         Ok(()) => None,
         Err(NotDrained::Lost) => Some(Driven::Dropped),
         Err(NotDrained::Failed(error)) => Some(Driven::NotStarted(error)),
@@ -150,12 +145,7 @@ async fn drive<J: FencedJob>(
     job: J,
 ) -> Driven<J::Output, J::Error> {
     // In a block, because a job that is implemented by hand may panic before it returns its future.
-    let run = async {
-        if let Some(start) = ctx.run().starts_at {
-            sleep_until(start).await;
-        }
-        job.run(ctx, Start::acquired()).await
-    };
+    let run = async { job.run(ctx, Start::acquired()).await };
     let body = pin!(as_one_job(ctx.owner_token(), Box::pin(AssertUnwindSafe(run).catch_unwind())));
     // A job that uses up tokio's budget at every poll would otherwise never be dropped.
     let over = unconstrained(interruption(shared, ctx.run()));

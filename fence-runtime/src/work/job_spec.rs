@@ -151,7 +151,7 @@ impl JobSpec {
         Rules {
             policy: &self.policy,
             caller: self.caller,
-            has_max_runtime: self.settings.max_runtime.is_some(),
+            max_runtime: self.settings.max_runtime,
             listed_at: self.scheduling.listed_at,
             pass: self.scheduling.pass.as_ref(),
             neighbours: &self.neighbours,
@@ -193,7 +193,9 @@ impl JobSpec {
     }
 
     pub(crate) fn attempt(&self, start: Start, changes: Changes, read: &Snapshot) -> Arc<Attempt> {
-        Attempt::planned(start, changes, read, self.policy.delay, self.history).into()
+        let occurrence = self.policy.schedule.as_ref().zip(start.row.period_end);
+        let ready_at = occurrence.map_or(0, |(schedule, at)| self.rules().ready_at(schedule, at));
+        Attempt::planned(start, changes, read, ready_at, self.policy.delay, self.history).into()
     }
 
     /// An attempt that no plan has made.

@@ -7,7 +7,6 @@
 
 pub(crate) mod import;
 pub(crate) mod job_spec;
-mod period;
 pub(crate) mod plan;
 pub(crate) mod prune;
 pub(crate) mod run_work;

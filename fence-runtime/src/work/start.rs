@@ -11,7 +11,6 @@ use tracing::warn;
 
 use super::{
     job_spec::JobSpec,
-    period,
     tracking::{decide, log_changes},
 };
 use crate::{
@@ -234,7 +233,9 @@ fn request(job: JobSpec, work: RunWork) -> Request {
 fn new_run(job: &JobSpec, work: &RunWork, grant: Grant, won: &Won) -> Run {
     let done_key = grant.id.work.as_ref().map(|it| it.key.clone());
     let info = job.info(work.attempt.as_deref(), won.start.attempt, done_key);
-    let wait = period::wait_for_commits(job, &info, won.acquired_at);
+    let period = work.attempt.as_ref().and_then(|it| it.row().times());
+    let end_of_wait = period.and_then(|it| job.rules().end_of_commit_wait(it, won.acquired_at));
+    let wait = end_of_wait.map(|end| Duration::from_micros(end.abs_diff(won.acquired_at)));
     let mut run = Run::new(grant, info, job.reporting.clone(), job.telemetry.clone());
     run.starts_at = wait.map(|wait| Instant::now() + wait);
     run.has_earlier_steps = work.has_steps() || won.start.has_earlier_steps;

@@ -49,15 +49,17 @@ pub(crate) enum RowState {
 }
 
 impl Attempt {
+    /// `ready_at` is when the work is due, apart from its delay and its backoff.
     pub(crate) fn planned(
         start: Start,
         changes: Changes,
         snapshot: &Snapshot,
+        ready_at: i64,
         start_delay: i64,
         history: Option<Duration>,
     ) -> Self {
         let now = snapshot.now;
-        let due = start.row.period_end.unwrap_or(0).saturating_add(start_delay);
+        let due = ready_at.saturating_add(start_delay);
         let stored = snapshot.work.iter().find(|row| row.work_key == start.row.work_key);
         let due = stored.map_or(due, |row| snapshot.retry_at(row).max(due));
         let valid = match snapshot.is_remembered {
@@ -82,7 +84,7 @@ impl Attempt {
     pub(crate) fn unplanned(row_state: RowState, row: WorkRow, history: Option<Duration>) -> Self {
         Self {
             row_state,
-            ..Self::planned(Start::of(row), Changes::new(), &Snapshot::default(), 0, history)
+            ..Self::planned(Start::of(row), Changes::new(), &Snapshot::default(), 0, 0, history)
         }
     }
 

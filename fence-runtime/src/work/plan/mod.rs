@@ -6,7 +6,7 @@
 //! | [`names`] | which schedule row a job's name belongs to |
 //! | [`calendar`], [`edit`], [`clock_jump`] | which periods become work |
 //! | [`schedule`], [`unit`], [`continuous`] | which work starts, and which is passed over |
-//! | [`delay`] | which periods wait for the option `delay` |
+//! | [`delay`], [`commit_wait`] | which periods wait after their end |
 //! | [`retirement`] | what a retired job owes when it returns |
 //! | [`conflict`] | what shows that two jobs take each other's periods |
 //! | [`effects`] | which of an operator's actions has an effect in which phase |
@@ -25,6 +25,7 @@ mod backlog;
 mod calendar;
 pub(crate) mod changes;
 mod clock_jump;
+mod commit_wait;
 pub(crate) mod conflict;
 pub(crate) mod continuous;
 pub(crate) mod damage;

@@ -1,6 +1,6 @@
 //! What a job's options and its caller mean for a work row.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use super::{
     phase::{Delay, Phase},
@@ -33,7 +33,7 @@ pub(crate) struct InPass {
 pub(crate) struct Rules<'a> {
     pub(crate) policy: &'a Policy,
     pub(crate) caller: Caller,
-    pub(crate) has_max_runtime: bool,
+    pub(crate) max_runtime: Option<Duration>,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
     pub(crate) pass: Option<&'a InPass>,
@@ -48,6 +48,11 @@ pub(crate) struct Rules<'a> {
 impl Rules<'_> {
     pub(super) fn is_scheduler(&self) -> bool {
         self.caller == Caller::Scheduler
+    }
+
+    /// A scheduler that keeps running, unlike `run_due`.
+    pub(super) fn is_standing(&self) -> bool {
+        self.is_scheduler() && self.pass.is_none()
     }
 
     pub(super) fn is_neighbour(&self, job: &str) -> bool {
@@ -77,7 +82,10 @@ impl Rules<'_> {
     /// and for the option `delay`.
     pub(super) fn due_at(&self, snapshot: &Snapshot, row: &WorkRow) -> i64 {
         let is_postponed = row.phase().delay() == Delay::Postponed && row.public_key().is_some();
-        let earliest = row.waits_until(self.policy.delay, snapshot.now).unwrap_or(snapshot.now);
+        let period = row.times().filter(|_| self.is_standing());
+        let commit_wait = period.and_then(|it| self.end_of_commit_wait(it, snapshot.now));
+        let wait = row.waits_until(self.policy.delay, snapshot.now).or(commit_wait);
+        let earliest = wait.unwrap_or(snapshot.now);
         if self.backs_off() || is_postponed {
             snapshot.retry_at(row).max(earliest)
         } else {

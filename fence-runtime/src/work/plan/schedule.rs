@@ -49,7 +49,7 @@ fn plan_periods(snapshot: &Snapshot, rules: Rules<'_>, schedule: &Schedule) -> P
     let stores_first = calendar.row.version == NEW
         || !changes.names.is_empty()
         || (is_registration && rules.is_scheduler() && !needs_lock);
-    let step = choose(&calendar, rules, candidates, stores_first, &mut changes);
+    let step = choose(&calendar, rules, schedule, candidates, stores_first, &mut changes);
     if needs_lock && !matches!(step, Step::Start(_)) {
         return Step::Confirm.into();
     }
@@ -172,7 +172,7 @@ impl ScheduleRow {
         self.max_attempts = policy.retry.max_attempts().map(i64::from);
         self.starts_at = Some(policy.starts).filter(|at| *at != 0);
         self.start_delay = policy.delay;
-        self.has_max_runtime = rules.has_max_runtime;
+        self.has_max_runtime = rules.max_runtime.is_some();
         // A service may also `run` a job that its scheduler has.
         self.has_scheduler =
             rules.is_scheduler() || (self.has_scheduler && rules.caller == Caller::Run);
@@ -221,7 +221,7 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
         }
         _ => {}
     }
-    calendar.assign(schedule, window);
+    calendar.assign_until(schedule, window, rules.horizon(schedule, now));
 }
 
 /// Since when a job that `run` or `repeat` starts counts as back, if it was retired. It has not
@@ -369,7 +369,9 @@ fn objection(
         // before it. With a delay, it has not run then, and must still get its turn.
         later_periods > job.catch_up && (delay == 0 || is_next_due)
     };
-    let deadline = rules.policy.start_within.filter(|it| now - times.at - delay > micros(*it));
+    let commit_wait = rules.end_of_commit_wait(times, times.at).filter(|_| rules.is_standing());
+    let due_at = commit_wait.unwrap_or(times.at + delay);
+    let deadline = rules.policy.start_within.filter(|it| now - due_at > micros(*it));
     match (is_outdated, deadline) {
         // An interruption or a postponement costs no attempt, but its run may have had effects.
         (true, _) if row.attempts == 0 && row.outcome.is_none() => Some((Missed, MISSED.into())),
@@ -383,6 +385,7 @@ fn objection(
 fn choose(
     calendar: &Calendar<'_>,
     rules: Rules<'_>,
+    schedule: &Schedule,
     mut candidates: Vec<WorkRow>,
     stores_first: bool,
     changes: &mut Changes,
@@ -406,11 +409,12 @@ fn choose(
     let is_due = candidates.first().is_some_and(|row| due_at(row) <= *now);
     let chosen = (is_due && !stores_first && !snapshot.is_paused()).then(|| candidates.remove(0));
     // A scheduler stores each period when it ends. Other callers need to know when it can start.
-    let next = if rules.is_scheduler() { job.next_due_at } else { job.next_start() };
+    let next_ready_at = job.next_due_at.map(|at| rules.ready_at(schedule, at));
+    let next = if rules.is_scheduler() { next_ready_at } else { job.next_start() };
     let until = candidates.iter().map(due_at).chain(next).min();
     // During a pause, a period is missed when the delay of a later one ends.
     let delay_ends = candidates.iter().filter_map(|row| row.waits_until(job.start_delay, *now));
-    let until_if_paused = delay_ends.chain(job.next_due_at).min();
+    let until_if_paused = delay_ends.chain(next_ready_at).min();
     candidates.extend(attempted);
     let has_retries = !candidates.is_empty();
     for row in candidates {

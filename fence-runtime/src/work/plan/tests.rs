@@ -55,7 +55,7 @@ fn rules<'a>(policy: &'a Policy, snapshot: &Snapshot) -> Rules<'a> {
     Rules {
         policy,
         caller: Caller::Scheduler,
-        has_max_runtime: false,
+        max_runtime: None,
         listed_at: Some(snapshot.now),
         pass: None,
         neighbours: &[],

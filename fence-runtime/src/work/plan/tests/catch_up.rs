@@ -42,7 +42,13 @@ fn downtime_skips_what_catch_up_does_not_cover() {
 #[test]
 fn start_within_limits_lateness() {
     let punctual = || required().start_within(hours(2));
+    let reader = || required().reads_period().start_within(hours(2));
     check([
+        case(
+            "the default wait after a period's end does not count",
+            healthy(reader()).at("Tue 02:00").seconds_later(5),
+            "runs Mon..Tue, waits until Wed 00:01",
+        ),
         case("at the limit", healthy(punctual()).at("Tue 02:00"), "runs Mon..Tue, waits until Wed"),
         case(
             "after the limit",

@@ -101,6 +101,11 @@ impl Job {
         Self { work, deployed_at: self.stored.now, ..self }
     }
 
+    pub(super) fn seconds_later(mut self, seconds: i64) -> Self {
+        self.stored.now += seconds * MINUTE / 60;
+        self
+    }
+
     pub(super) fn by(self, caller: Caller) -> Self {
         Self { caller, ..self }
     }
