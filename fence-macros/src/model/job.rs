@@ -65,6 +65,9 @@ impl Job {
         }
         if let Some(lease) = &options.lease {
             lease.check(&params, errors);
+            if lease.varies(&params) {
+                options.policy.check_shared_start(errors);
+            }
         }
         if let Some(Work::Once(key)) = &options.work {
             key.check_parameters(&params, errors);

@@ -33,6 +33,10 @@ pub(crate) fn uses(value: &Expr, param: &Param) -> bool {
     name.is_some_and(|name| contains_word(value.to_token_stream(), &name))
 }
 
+pub(crate) fn uses_self(value: &Expr) -> bool {
+    contains_word(value.to_token_stream(), "self")
+}
+
 /// Whether the tokens contain the word, also inside a string: `format!("{tenant_id}")`.
 fn contains_word(tokens: TokenStream, word: &str) -> bool {
     tokens.into_iter().any(|token| match token {

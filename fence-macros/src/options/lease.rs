@@ -66,6 +66,16 @@ impl Lease {
         }
     }
 
+    /// Whether the job's arguments or its receiver choose the lease.
+    pub(crate) fn varies(&self, params: &Params) -> bool {
+        match self {
+            Self::Untyped(name) => name.roots().next().is_some(),
+            Self::Typed(value) => {
+                params.list.iter().any(|param| self.uses(param)) || expression::uses_self(value)
+            }
+        }
+    }
+
     /// Checks that every placeholder is a parameter behind the context.
     ///
     /// ```text

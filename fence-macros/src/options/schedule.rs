@@ -95,6 +95,16 @@ impl Policy {
         }
     }
 
+    /// Each tenant has its own first period, so a literal cannot be right for all.
+    pub(crate) fn check_shared_start(&self, errors: &mut Errors) {
+        if let Some(literal) = self.starts.as_ref().and_then(string) {
+            let message = "`starts` is the same for all leases of this job, so a lease that is \
+                           added later would owe every period since then. Use the later of this \
+                           time and the lease's own, as in `starts = tenant.since.max(SWITCH)`";
+            errors.push(literal, message);
+        }
+    }
+
     /// The values that may use the job's parameters.
     pub(super) fn expressions(&self) -> impl Iterator<Item = &Expr> {
         let all = [

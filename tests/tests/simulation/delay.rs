@@ -24,7 +24,11 @@ const MARCH_20: &str = "03-20 00:00..03-21 00:00";
 
 /// Closes yesterday at 03:00.
 fn closing() -> Work {
-    Work::every(DAY, Duration::ZERO).delay(HOUR * 3).name("bill").required(true)
+    Work::every(DAY, Duration::ZERO)
+        .delay(HOUR * 3)
+        .name("bill")
+        .required(true)
+        .starts("2027-03-20")
 }
 
 /// Processes each hour four and a half hours after its end.

@@ -92,7 +92,7 @@ async fn each_day_is_closed_once() {
     live(&service, daily_closing::close_books, later.delay(Duration::from_hours(3)), 12).await;
     let periods = "SELECT group_concat(strftime('%dT%H..', since, 'unixepoch')
                        || strftime('%dT%H', until, 'unixepoch'), ' ') FROM closings";
-    let expected = "19T00..20T00 20T00..21T00 21T00..22T05";
+    let expected = "20T00..21T00 21T00..22T05";
     assert_eq!(service.db.text(periods).await.unwrap(), expected);
 }
 

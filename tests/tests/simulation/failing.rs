@@ -27,7 +27,7 @@ fn required() -> Work {
 async fn only_required_work_that_fails_under_a_scheduler_is_added<D: Settable>(db: D) {
     let service = Service::new(db).await;
     let admin = &service.admin;
-    let period = || Work::every(DAY, Duration::ZERO).required(true);
+    let period = || Work::every(DAY, Duration::ZERO).required(true).starts("2027-03-20");
     let works = [
         ("period", period()),
         ("payout", Work::once("pay")),

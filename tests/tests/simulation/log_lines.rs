@@ -56,6 +56,7 @@ async fn a_failing_optional_job_logs_one_error_until_its_next_success<D: Settabl
         (every().required(true).max_attempts(1), [4, 8]),
     ] {
         let lease = log::lease("provider");
+        next_day(&mut service, &lease, &work).await;
         for errors in expected {
             service.fail(Some("503"));
             for _ in 0..4 {

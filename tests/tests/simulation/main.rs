@@ -25,6 +25,7 @@ mod endings;
 mod extra_runs;
 mod failing;
 mod faults;
+mod first_period;
 mod history;
 mod items;
 mod jobs;

@@ -96,8 +96,8 @@ impl Work {
     ///
     /// Periods count from Thursday, 1970-01-01 00:00 UTC, by the database's clock. `offset` shifts
     /// them and must be shorter than `period`. A day with an offset of three hours starts at 03:00
-    /// UTC, and a week with an offset of four days starts on Monday. A service that starts within a
-    /// period does that period's work at once, or after its `delay`.
+    /// UTC, and a week with an offset of four days starts on Monday. The manual says
+    /// which period a [new job](crate::manual::schedules#the-first-period) starts with.
     ///
     /// To keep calendar days and only run later, use [`delay`](Self::delay) instead of `offset`.
     ///

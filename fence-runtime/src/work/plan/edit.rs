@@ -20,7 +20,7 @@ fn half_period(former: Times, new: Times) -> i64 {
     period.min(former.next - former.at) / 2
 }
 
-/// Whether both are `every`, with different lengths. The job then runs at once, as a new one does.
+/// Whether both are `every`, with different lengths. The job then runs at once.
 fn is_resized(former: &Schedule, schedule: &Schedule) -> bool {
     former.interval().zip(schedule.interval()).is_some_and(|(former, new)| former != new)
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`phase`] | what the columns of a work row mean |
 //! | [`names`] | which schedule row a job's name belongs to |
-//! | [`calendar`], [`edit`], [`clock_jump`] | which periods become work |
+//! | [`calendar`], [`first_period`], [`edit`], [`clock_jump`] | which periods become work |
 //! | [`schedule`], [`unit`], [`continuous`] | which work starts, and which is passed over |
 //! | [`delay`], [`commit_wait`] | which periods wait after their end |
 //! | [`retirement`] | what a retired job owes when it returns |
@@ -32,6 +32,7 @@ pub(crate) mod damage;
 mod delay;
 mod edit;
 pub(crate) mod effects;
+mod first_period;
 pub(crate) mod lookup;
 pub(crate) mod memory;
 mod names;

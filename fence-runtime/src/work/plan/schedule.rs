@@ -183,17 +183,9 @@ impl ScheduleRow {
 fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
     let (snapshot, now, window) =
         (calendar.snapshot, calendar.now, rules.policy.catch_up as usize + 1);
-    // A new `every` job runs at once. A new `cron` job waits for its first occurrence.
     let current = schedule.interval().and_then(|_| schedule.latest(now));
     let start = current.as_ref().map_or(now, |it| it.at - 1);
-    if calendar.row.schedule.is_none() {
-        calendar.register(schedule, start);
-    }
-    calendar.rewind(schedule, start);
-    let row = &mut calendar.row;
-    if let Some(starts) = row.starts_at.filter(|at| row.assigned_until.is_none() && *at <= now) {
-        row.registered_at = row.registered_at.min(Some(starts - 1));
-    }
+    calendar.find_first_period(rules, schedule);
     let returned_at = rules.listed_at.unwrap_or_else(|| return_by_run(calendar, schedule, start));
     calendar.revive(returned_at);
     calendar.switch_to(schedule, rules.listed_at.map_or(now, |at| at.min(now)), window);

@@ -34,7 +34,8 @@ pub(super) fn years_ago(years: u32) -> SystemTime {
 /// A required job whose latest period ended 100 days ago, at midnight.
 pub(super) fn yearly() -> Work {
     let today = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400;
-    Work::every(YEAR, Duration::from_hours((today - 100) % 365 * 24)).required(true)
+    let ended = SystemTime::UNIX_EPOCH + Duration::from_hours((today - 100) * 24);
+    Work::every(YEAR, Duration::from_hours((today - 100) % 365 * 24)).required(true).starts(ended)
 }
 
 pub(super) fn payout() -> Work {

@@ -178,7 +178,10 @@ async fn an_outage_is_seen_and_repaired_in_three_clicks() {
     browser.client.close().await.unwrap();
 }
 
-#[fenced_job(lease = "ledger", every = "365d", required = true, ttl = "1h", backoff = "1h..1h")]
+#[fenced_job(
+    lease = "ledger", every = "365d", starts = SystemTime::now() - Duration::from_hours(365 * 24),
+    required = true, ttl = "1h", backoff = "1h..1h"
+)]
 async fn close(_: &FenceCtx<Sqlite>, has_rates: Arc<AtomicBool>) -> anyhow::Result<()> {
     anyhow::ensure!(has_rates.load(SeqCst), "no rates");
     Ok(())

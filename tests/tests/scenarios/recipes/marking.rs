@@ -23,7 +23,7 @@ const PERIOD: Duration = Duration::from_secs(3);
 /// The job's statement that inserts the invoice, after it has marked the orders.
 const ADD_INVOICE: u32 = 2;
 
-/// The job is scheduled, and the clock is one second into its first period.
+/// The clock is one second into a period. The new job has billed the one before, which is empty.
 async fn start<D: Jobs>(db: D) -> Service<D> {
     let service = Service::new(db).await;
     service.db.sql(translate::<D::Db>(D::BILLING_TABLES)).await;
@@ -74,7 +74,7 @@ async fn marking_bills_late_orders_through_a_kill_and_a_deploy<D: Jobs>(db: D) {
     service.advance(PERIOD).await;
     service.run_against("DELETE FROM orders WHERE cents = 32 AND invoice IS NULL", bill).await;
 
-    assert_invoices(db, &[[3, 1], [6, 4 + 16], [9, 8 + 64]]).await;
+    assert_invoices(db, &[[0, 0], [3, 1], [6, 4 + 16], [9, 8 + 64]]).await;
 }
 
 async fn marking_bills_no_order_again_in_a_rerun_or_a_late_retry<D: Jobs>(db: D) {
@@ -100,5 +100,5 @@ async fn marking_bills_no_order_again_in_a_rerun_or_a_late_retry<D: Jobs>(db: D)
     admin.retry(&Selector::all(), "downtime", |_| ()).await.unwrap();
     service.run_due(bill).await;
 
-    assert_invoices(&service.db, &[[3, 1], [3, 2], [60, 0], [120, 4]]).await;
+    assert_invoices(&service.db, &[[0, 0], [3, 1], [3, 2], [60, 0], [120, 4]]).await;
 }

@@ -50,6 +50,14 @@ impl<D: Settable> Service<D> {
         assert_eq!(self.try_due(job).await.failed, 0);
     }
 
+    /// Deploys the job without running it. At `START`, it then owes the day that has just ended.
+    pub async fn register<J: FencedJob<Db = D::Db>>(&self, job: impl Fn() -> J + Send + Sync) {
+        let admin = self.fence.admin();
+        admin.pause_all("a deploy").await.unwrap();
+        self.run_due(job).await;
+        admin.resume_all("the deploy has ended").await.unwrap();
+    }
+
     /// As `run_due`, but runs may fail.
     pub async fn try_due<J: FencedJob<Db = D::Db>>(
         &self,

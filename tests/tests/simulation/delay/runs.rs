@@ -156,14 +156,16 @@ async fn a_job_that_never_succeeds_is_overdue_after_two_periods<D: Settable>(db:
 
 async fn run_and_run_due_leave_a_waiting_period<D: Settable>(db: D) {
     let service = Service::new(db).await;
-    for (lease, work, minutes) in [(LEASE, closing(), 150), ("new", lagging(), 300)] {
+    // A call that comes just after the delay of an occurrence would take that one.
+    service.wait(MINUTE * 10).await;
+    for (lease, work, minutes) in [(LEASE, closing(), 140), ("new", lagging(), 290)] {
         let skipped = service.fence.run(service.job(lease, work)).await.unwrap_err();
         let RunError::NotDue(not_due) = skipped else { panic!("{skipped}") };
         assert_eq!(not_due.due_in, Some(MINUTE * minutes));
     }
     let run_due = || service.scheduler().job(|| service.job(LEASE, closing())).run_due();
     assert_eq!(run_due().await.unwrap(), Default::default());
-    service.wait(MINUTE * 150).await;
+    service.wait(MINUTE * 140).await;
     assert_eq!(run_due().await.unwrap().succeeded, 1);
     service.wait(DAY).await;
     service.fence.run(service.job(LEASE, closing())).await.unwrap();
@@ -272,7 +274,7 @@ async fn a_delay_has_limits<D: Settable>(db: D) {
         (Work::cron("* * 9 * * *", "UTC"), Duration::from_secs(1000), "1000s"),
     ] {
         let allowed = service.fence.run(service.job(text, work.clone().delay(longest))).await;
-        assert!(matches!(allowed, Err(RunError::NotDue(_))), "{allowed:?}");
+        assert!(matches!(allowed, Ok(()) | Err(RunError::NotDue(_))), "{allowed:?}");
         for delay in [longest + Duration::from_millis(1), Duration::MAX] {
             let error = rejection(text, work.clone().delay(delay)).await;
             assert!(error.contains(&format!("must be at most {text} ")), "{error}");

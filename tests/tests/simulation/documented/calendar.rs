@@ -58,6 +58,7 @@ fn daily_with_delay(hours: u32) -> Work {
 /// A job with `offset = "3h"` that has run on 03-20.
 async fn running_with_offset<D: Settable>(db: D) -> Timeline<D> {
     let mut job = Timeline::new(db, Work::every(DAY, HOUR * 3)).await;
+    job.expect("03-20 01:00", &[]).await;
     job.expect("03-20 03:00", &["03-19 03:00..03-20 03:00"]).await;
     job
 }
@@ -90,17 +91,20 @@ async fn a_local_day_has_23_hours_when_summer_time_begins() {
 #[tokio::test]
 async fn an_offset_of_four_days_starts_weeks_on_monday() {
     let mut weekly = Timeline::new(sqlite().await, Work::every(DAY * 7, DAY * 4)).await;
+    weekly.expect("03-20 01:00", &[]).await;
     weekly.expect("03-22 00:00", &["03-15 00:00..03-22 00:00"]).await;
 
     let mut fortnightly = Timeline::new(sqlite().await, Work::every(DAY * 14, DAY * 4)).await;
+    fortnightly.expect("03-20 01:00", &[]).await;
     fortnightly.expect("03-29 00:00", &["03-15 00:00..03-29 00:00"]).await;
 }
 
 #[tokio::test]
-async fn a_new_job_waits_for_the_delay_of_the_latest_period() {
+async fn a_new_job_does_not_owe_a_period_that_is_still_in_its_delay() {
     let mut job = Timeline::new(sqlite().await, daily_with_delay(3)).await;
     job.expect("03-20 01:00", &[]).await;
-    job.expect("03-20 03:00", &["03-19 00:00..03-20 00:00"]).await;
+    job.expect("03-20 03:00", &[]).await;
+    job.expect("03-21 03:00", &["03-20 00:00..03-21 00:00"]).await;
 }
 
 async fn a_daily_job_moves_from_offset_to_delay<D: Settable>(db: D) {
@@ -136,6 +140,7 @@ async fn an_old_replica_runs_a_waiting_period_without_the_delay() {
 async fn an_offset_above_half_a_day_gives_one_long_period() {
     for deploy in ["03-20 23:00", "03-21 12:00"] {
         let mut job = Timeline::new(sqlite().await, Work::every(DAY, HOUR * 22)).await;
+        job.expect("03-20 01:00", &[]).await;
         job.expect("03-20 22:00", &["03-19 22:00..03-20 22:00"]).await;
         job.work = daily_with_delay(22);
         job.expect(deploy, &[]).await;

@@ -49,8 +49,9 @@ impl Case {
     }
 }
 
+/// Its first period has just ended when a case begins.
 pub(super) fn every(seconds: u64) -> Work {
-    Work::every(Duration::from_secs(seconds), Duration::ZERO)
+    Work::every(Duration::from_secs(seconds), Duration::ZERO).starts("2027-03-20")
 }
 
 pub(super) fn all() -> Vec<Case> {
@@ -122,7 +123,7 @@ fn of_required_jobs() -> Vec<Case> {
             &[Start, Wait(10), Crash].repeat(3),
             Overdue,
         )
-        .fails_from(21),
+        .fails_from(25),
         Case { steps: Steps::New, ..backfill },
     ]
 }

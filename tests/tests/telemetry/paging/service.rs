@@ -150,13 +150,13 @@ impl<D: Settable> Service<D> {
         samples
     }
 
-    /// Continues on the next day, with empty tables.
+    /// Empties the tables, and sets the clock back to its start.
     async fn reset(&mut self) {
         self.fence.released().await;
         for table in "leases done schedules names live_names spans work steps".split(' ') {
             self.db.sql(format!("DELETE FROM fenced_job_{table}")).await;
         }
-        self.pass(86_400 - (self.now() - START) % 86_400).await;
+        self.pass(START - self.now()).await;
         self.lease = log::lease("paged");
     }
 

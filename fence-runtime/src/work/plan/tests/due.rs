@@ -1,7 +1,7 @@
 //! Which period is due, and when. See `docs/schedules.md` and `docs/api/Work.delay.md`.
 
 use super::{
-    job::{daily_at, failing, healthy, hours, new, required},
+    job::{daily_at, failing, healthy, hours, new, optional, required},
     table::{case, check, date},
 };
 #[cfg(feature = "cron")]
@@ -27,8 +27,14 @@ fn a_period_is_due_when_it_ends() {
 fn a_new_job_has_a_first_period() {
     check([
         case(
-            "`every` runs the latest period that has ended",
-            new(required()).at("Tue 12:00"),
+            "a sweep runs the latest period that has ended",
+            new(optional()).at("Tue 12:00"),
+            "runs Mon..Tue, waits until Wed",
+        ),
+        case("a required job waits", new(required()).at("Tue 12:00"), "waits until Wed"),
+        case(
+            "`run` asks for the latest period",
+            new(required()).at("Tue 12:00").succeeds().by(Caller::Run),
             "runs Mon..Tue, waits until Wed",
         ),
         #[cfg(feature = "cron")]

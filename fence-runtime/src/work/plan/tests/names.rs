@@ -58,12 +58,12 @@ fn another_schedule_needs_renamed_from() {
         ),
         case(
             "after that, it is too late",
-            deployed(undeclared()).deploy(declared()).at("Mon 15:00"),
+            deployed(undeclared().starts(date("Sun"))).deploy(declared()).at("Mon 15:00"),
             "runs Sun 15:00..Mon 15:00, waits until Tue 15:00",
         ),
         case(
             "it never names another job of the process",
-            healthy(required()).deploy(declared()).beside("bill").at("Mon 15:00"),
+            healthy(required()).deploy(declared()).beside("bill").succeeds().at("Mon 15:00"),
             "runs Sun 15:00..Mon 15:00, waits until Tue 15:00",
         ),
     ]);

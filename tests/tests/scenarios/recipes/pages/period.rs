@@ -27,6 +27,7 @@ async fn build_protected(pool: PgPool) -> Result<Fence<Postgres>, fence_runtime:
 async fn postgres_a_role_without_ddl_starts_after_the_migration_step() {
     // As `fence migrate` does, this creates the tables without the protection.
     let service = Service::new(postgres().await).await;
+    service.register(close_books).await;
     service.advance(4 * HOUR).await;
     let db = &service.db;
     db.sql(BOOKS).await;

@@ -22,6 +22,7 @@ pub async fn run_two_days<D: Settable, J: FencedJob<Db = D::Db>>(
     change: &str,
     job: impl Fn() -> J + Send + Sync,
 ) {
+    service.register(&job).await;
     service.advance(4 * HOUR).await;
     service.db.sql(format!("ALTER TABLE {table} RENAME TO missing")).await;
     assert_eq!(service.try_due(&job).await.failed, 1);
@@ -153,5 +154,31 @@ mod monthly {
         let is_billed = async || db.int("SELECT count(*) FROM invoices").await == 3;
         fence_tests::app::eventually("the scheduler bills May", is_billed).await;
         service.fence.shutdown(HOUR).await;
+    }
+}
+
+#[cfg(feature = "servers")]
+mod switch {
+    use fence_runtime::admin::Selector;
+
+    use super::*;
+
+    fence_tests_pages::include_example!("production#replace-an-unfenced-job");
+
+    #[tokio::test]
+    async fn postgres_no_tenant_is_billed_before_the_switch_or_its_sign_up() {
+        let service = Service::new(postgres().await).await;
+        let db = &service.db;
+        db.sql("CREATE TABLE invoices (tenant bigint, day bigint, UNIQUE (tenant, day))").await;
+        let signed_up = UNIX_EPOCH + Duration::from_secs(FIRST_DAY.unsigned_abs()) + HOUR;
+        run_two_days(&service, "invoices", "SELECT 'no change'", || bill(1, signed_up)).await;
+        service.run_due(|| bill(2, UNIX_EPOCH)).await;
+        service.fence.admin().retry(&Selector::all(), "the backlog", |_| ()).await.unwrap();
+        for (id, signed_up) in [(1, signed_up), (2, UNIX_EPOCH)] {
+            service.run_due(|| bill(id, signed_up)).await;
+        }
+        let first_of_march = FIRST_DAY - 18 * 24 * 3600;
+        let billed = "SELECT min(day), count(*) FROM invoices GROUP BY tenant ORDER BY tenant";
+        assert_eq!(integers(db, billed).await, [[FIRST_DAY, 2], [first_of_march, 20]]);
     }
 }
