@@ -13,6 +13,7 @@ use crate::{
     },
     lease::{
         run_state::Progress,
+        state::ticket::Ticket,
         tx::{
             fenced::TxOptions,
             guard::{Closure, Guard, LentGuard},
@@ -37,7 +38,7 @@ impl<L> FenceCtx<Postgres, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.lend_guard(options, Progress::None, body)
+        self.lend_guard(self.write_ticket(), options, Progress::None, body)
     }
 
     /// Runs the job's last [`guarded`](Self::guarded) transaction. Needs the feature `postgres`.
@@ -66,25 +67,23 @@ impl<L> FenceCtx<Postgres, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.lend_guard(options, Progress::Completed, body)
+        self.lend_guard(self.completion_ticket(), options, Progress::Completed, body)
     }
 
-    fn lend_guard<T, E: From<Error> + Display>(
+    async fn lend_guard<T, E: From<Error> + Display>(
         &self,
+        ticket: Ticket,
         options: TxOptions,
         progress: Progress,
         body: impl AsyncFnOnce(&Guard) -> Result<T, E>,
-    ) -> impl Future<Output = Result<T, E>> {
-        let ticket = self.write_ticket();
-        async move {
-            let lent = LentGuard::new(&self.shared, ticket, options, progress).await?;
-            let done = body(&lent.guard).await;
-            let closure = match &done {
-                Ok(_) => Closure::Succeeded,
-                Err(error) => Closure::Failed(error_line(error, LONGEST_NOTE)),
-            };
-            lent.settle(closure).await?;
-            done
-        }
+    ) -> Result<T, E> {
+        let lent = LentGuard::new(&self.shared, ticket, options, progress).await?;
+        let done = body(&lent.guard).await;
+        let closure = match &done {
+            Ok(_) => Closure::Succeeded,
+            Err(error) => Closure::Failed(error_line(error, LONGEST_NOTE)),
+        };
+        lent.settle(closure).await?;
+        done
     }
 }

@@ -91,7 +91,7 @@ impl<D: Driver, L> DriverCtx<'_, D, L> {
         options: TxOptions,
         body: impl AsyncFnOnce(&mut DriverTx<'_, D, L>) -> Result<T, E>,
     ) -> impl Future<Output = Result<T, E>> {
-        let ticket = self.ctx.write_ticket();
+        let ticket = self.ctx.completion_ticket();
         self.transact(ticket, options, body, |value| Ok((value, LeaseAfter::Released)))
     }
 

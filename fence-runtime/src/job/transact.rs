@@ -5,7 +5,7 @@ use crate::{
     base::error::Error,
     db::{Backend, LeaseAfter},
     lease::{
-        run_state::Stage,
+        run_state::{Event, Stage},
         state::ticket::Ticket,
         tx::fenced::{FencedTx, TxOptions},
     },
@@ -17,6 +17,12 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
     /// Call it before the first await, so that a future that is never polled fails the run.
     pub(super) fn write_ticket(&self) -> Ticket {
         Ticket::new(self.run(), Stage::Wanted)
+    }
+
+    /// The same for a completion. From now on, the run succeeds only if a completion commits.
+    pub(super) fn completion_ticket(&self) -> Ticket {
+        self.run().state.apply(Event::CompletionWanted);
+        self.write_ticket()
     }
 
     /// `closing` turns the value of `body` into the result, and into what fence writes before the

@@ -67,6 +67,8 @@ pub(crate) struct RunState {
     is_cut_short: bool,
     /// The job has learned of the `stop` or of a loss, so its `Ok` may only mean that it stopped.
     is_told_to_stop: bool,
+    /// The job has called `ctx.complete` or one of its variants, whatever the result.
+    wants_completion: bool,
     decision: Option<Decision>,
     /// The steps whose result could not be stored, and that have not succeeded since.
     unstorable_steps: BTreeSet<Arc<str>>,
@@ -112,6 +114,8 @@ pub(crate) enum Event {
     ShuttingDown,
     /// A call of the context has reported a shutdown, a pause or a loss to the job.
     ToldToStop,
+    /// The job has called `ctx.complete` or one of its variants.
+    CompletionWanted,
     /// The test kit has kept an effect from running.
     #[cfg(all(feature = "testing", feature = "steps"))]
     CutShort,
@@ -149,6 +153,7 @@ impl RunState {
             Event::ShuttingDown => self.stop = self.stop.or(Some(Stop::Shutdown)),
             // Without a work key, a success records no work as done.
             Event::ToldToStop => self.is_told_to_stop = self.has_work_key,
+            Event::CompletionWanted => self.wants_completion = true,
             #[cfg(all(feature = "testing", feature = "steps"))]
             Event::CutShort => self.is_cut_short = true,
             Event::Decided(decision) => self.decide(decision),

@@ -66,6 +66,8 @@ pub(crate) enum Uncommitted {
     CutShort(Stop),
     /// The job has seen the stop, and has not called `ctx.complete`.
     Stopped(Stop),
+    /// The job has called `ctx.complete`, but no such call has committed.
+    FailedCompletion,
 }
 
 impl RunState {
@@ -136,7 +138,9 @@ impl RunState {
         // lease no longer.
         let ends_with_commit = matches!(last, Some(TxEnd::Committed(_)))
             && self.transactions.stale_turn < self.transactions.last_turn;
-        if ends_with_commit && self.halted().is_none() {
+        // An ordinary commit does not replace the writes of a completion that has failed.
+        let lacks_completion = self.wants_completion && !self.is_completed();
+        if ends_with_commit && self.halted().is_none() && !lacks_completion {
             return Report::Succeeded;
         }
         if self.is_completed() {
@@ -148,6 +152,7 @@ impl RunState {
         match (self.halted(), last) {
             (Some(halt), _) => Report::Uncommitted(Uncommitted::Halted(halt.clone())),
             (None, Some(TxEnd::Abandoned(why))) => Report::Uncommitted(Uncommitted::Abandoned(why)),
+            (None, _) if lacks_completion => Report::Uncommitted(Uncommitted::FailedCompletion),
             (None, _) => Report::Succeeded,
         }
     }

@@ -8,6 +8,7 @@ use super::*;
 
 conformance! { on postgres:
     a_background_write_commits_after_a_completion,
+    ok_after_a_failed_completion_is_a_failed_attempt,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,4 +68,31 @@ async fn a_background_write_commits_after_a_completion(db: PostgresDb) {
         assert_eq!(fence_tests::parked::row(&fence, LEASE).await.remaining, None);
     }
     assert_eq!(db.int("SELECT count(*) FROM audit").await, 2);
+}
+
+async fn ok_after_a_failed_completion_is_a_failed_attempt(db: PostgresDb) {
+    db.default_to_the_fences_level().await;
+    let fence = db.fence().await;
+    let mut succeeded = Vec::new();
+    for call in [Call::OnDriver, Call::Guarded] {
+        for commits_later in [false, true] {
+            let other = PgPool::connect_lazy(db.url()).unwrap();
+            let careless = job(LEASE, move |ctx| {
+                Box::pin(async move {
+                    call.complete(ctx, other, "SELECT 1 / 0").await.unwrap_err();
+                    if commits_later {
+                        ctx.transaction(async |_| anyhow::Ok(())).await?;
+                    }
+                    anyhow::Ok(())
+                })
+            });
+            let work = Work::once(format!("{call:?} {commits_later}"));
+            match fence.run(careless.ttl(HOUR).work(work)).await {
+                Ok(()) => succeeded.push((call, commits_later)),
+                Err(error) => assert!(error.is_uncommitted(), "{error}"),
+            }
+        }
+    }
+    assert!(succeeded.is_empty(), "{succeeded:?}");
+    assert_eq!(db.int("SELECT count(*) FROM fenced_job_done").await, 0);
 }

@@ -3,6 +3,7 @@
 pub(crate) mod complete;
 pub(crate) mod control;
 pub(crate) mod escape;
+mod failed_completion;
 pub(crate) mod limits;
 pub(crate) mod maintenance;
 pub(crate) mod orm;

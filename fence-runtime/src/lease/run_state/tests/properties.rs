@@ -17,7 +17,7 @@ type Property = fn(&World) -> bool;
 
 const COMMITS: [Progress; 3] = [Progress::None, Progress::Stepped, Progress::Completed];
 
-const PROPERTIES: [(&str, Property); 11] = [
+const PROPERTIES: [(&str, Property); 12] = [
     ("every transition is possible", makes_only_possible_transitions),
     ("a reported rollback has written nothing", reports_true_outcome),
     ("a known completion is reported", reports_completion),
@@ -29,6 +29,7 @@ const PROPERTIES: [(&str, Property); 11] = [
     ("a rejection after the last commit is reported", reports_rejection),
     ("a job without a work key has no work to give up", gives_up_only_keyed_work),
     ("a fenced pool's loss completes nothing", completes_nothing_after_loss_of_pool),
+    ("a completion that has failed is no success", succeeds_only_with_wanted_completion),
 ];
 
 #[test]
@@ -181,6 +182,19 @@ fn completes_nothing_after_loss_of_pool(world: &World) -> bool {
             !admits(&world, Stage::Used, AdmissionRequest::Commit(progress))
                 && !admits(&world, Stage::Wanted, AdmissionRequest::Guard(progress))
         })
+}
+
+/// The call changes only the verdict, so any call in the world's history can have been one.
+fn succeeds_only_with_wanted_completion(world: &World) -> bool {
+    let mut state = world.state.clone();
+    state.apply(Event::CompletionWanted);
+    let is_unchanged = |end| state.verdict(end) == world.state.verdict(end);
+    let is_ok_right = if world.facts.knows_completion {
+        is_unchanged(JobEnd::Ok)
+    } else {
+        state.verdict(JobEnd::Ok).work != WorkEnd::Succeeded
+    };
+    is_ok_right && is_unchanged(JobEnd::Err)
 }
 
 fn gives_up_only_keyed_work(world: &World) -> bool {
