@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use uuid::{Uuid, fmt::Hyphenated};
+
 const MASK: &str = "***";
 /// A name that ends in one of these has a secret value. Case, `_`, `-` and spaces are ignored.
 const NAMES: [&str; 17] = [
@@ -46,6 +48,18 @@ const LONGEST_WORD: usize = 15;
 const SHORTEST_RANDOM: usize = 20;
 /// How much of that part stays, in case it is an ID.
 const KEPT: usize = 4;
+/// A longer number is no ID: 64 bits have 20 digits.
+const LONGEST_NUMBER: usize = 24;
+/// File names join words without a separator, so only a longer run counts as random there.
+const SHORTEST_RUN_IN_FILE_NAME: usize = 30;
+/// How many of the 19 pairs in 20 characters must be unusual for them to look random. Random text
+/// has about twelve, and a row of words and numbers rarely more than four.
+const UNUSUAL_PAIRS: usize = 6;
+/// The pairs of consonants that are common in words.
+const CLUSTERS: &str = "bb bj bl bm br bs bt cc ch ck cl cr cs ct dd dg dl dm dr ds ff fl fr fs ft \
+    gg gh gl gn gr gs hb hl hm hn hr hs ht kl kn ks lb lc ld lf lk ll lm lp ls lt lv mb ml mm mn \
+    mp ms nc nd nf ng nk nl nn ns nt nv ph pl pp pr ps pt rb rc rd rf rg rk rl rm rn rp rr rs rt \
+    rv sc sh sk sl sm sn sp ss st sw tc th tl tm tr ts tt tw wh wl wn wr ws xc xp xt";
 /// As in `.parquet`. The last part of a JWT is longer.
 const LONGEST_EXTENSION: usize = 7;
 
@@ -191,28 +205,39 @@ fn is_location(value: &str) -> bool {
     value.contains("://") || value.starts_with('/') && !looks_random(value)
 }
 
-/// The random-looking parts of each URL's user, path and query, without their first characters.
+/// The parts of each URL's user, path and query that look random or have a UUID, without their
+/// first characters.
 fn random_parts(text: &str) -> impl Iterator<Item = Range<usize>> {
     let urls = text.split("://").skip(1).map(|rest| up_to(rest, " )\"'\\>"));
     let parts = urls.flat_map(|url| {
         let authority = up_to(url, "/?#");
         let login = authority.rsplit_once('@').map_or(&url[..0], |(login, _)| login);
         let rest = url[authority.len()..].trim_end_matches(['.', ',', ':', ';']);
-        login.split(':').chain(rest.split(['/', '?', '&', '#', '=', ';']))
+        // A value in the query may be Base64, which has slashes.
+        let (path, query) = rest.split_at(up_to(rest, "?#").len());
+        let path = path.split(['/', '&', '=', ';']);
+        let values = query.split(['?', '&', '#', '=', ';']);
+        let values =
+            values.flat_map(|value| value.split(move |c| c == '/' && !looks_random(value)));
+        login.split(':').chain(path).chain(values)
     });
-    let secrets = parts.filter(|part| looks_random(part) && !is_file_name(part));
+    let parts = parts.flat_map(|part| part.split(|c: char| !c.is_ascii()));
+    let secrets = parts.filter(|part| looks_random(part) || has_uuid(part));
     secrets.map(|part| position(text, &part[KEPT..]))
+}
+
+fn has_uuid(part: &str) -> bool {
+    part.as_bytes().windows(Hyphenated::LENGTH).any(|it| Uuid::try_parse_ascii(it).is_ok())
 }
 
 fn is_file_name(part: &str) -> bool {
     part.rsplit_once('.').is_some_and(|(_, extension)| extension.len() <= LONGEST_EXTENSION)
 }
 
-/// A UUID, a date, a number with a prefix and a row of words do not.
+/// A date, an ID and a row of words do not. Nor does a UUID, which lease names often have.
 fn looks_random(value: &str) -> bool {
-    let is_uuid =
-        value.len() == uuid::fmt::Hyphenated::LENGTH && uuid::Uuid::try_parse(value).is_ok();
-    if !value.is_ascii() || value.len() < SHORTEST_RANDOM || is_uuid {
+    let is_uuid = value.len() == Hyphenated::LENGTH && has_uuid(value);
+    if !value.is_ascii() || is_uuid {
         return false;
     }
     // Percent-encoded text changes between digits and letters too.
@@ -220,18 +245,32 @@ fn looks_random(value: &str) -> bool {
     let first = pieces.next().unwrap_or_default();
     let plain = pieces.fold(first.to_owned(), |text, it| text + "%" + it.get(2..).unwrap_or(it));
 
+    let shortest = if is_file_name(value) { SHORTEST_RUN_IN_FILE_NAME } else { SHORTEST_RANDOM };
     let mut runs = plain.split(|c: char| !c.is_ascii_alphanumeric());
     let has_long_run = runs.any(|run| {
         let is_number = run.bytes().skip(KEPT).all(|byte| byte.is_ascii_digit());
-        run.len() >= SHORTEST_RANDOM && !is_number && !is_prose(run)
+        let is_id = is_number && run.len() <= LONGEST_NUMBER;
+        run.len() >= shortest && !is_id && !is_prose(run)
     });
-    // In random text, almost every second pair is such a change.
-    let changes = plain.as_bytes().windows(2).filter(|pair| {
-        pair.iter().all(u8::is_ascii_alphanumeric)
-            && (pair[0].is_ascii_digit() != pair[1].is_ascii_digit()
-                || pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase())
-    });
-    has_long_run || changes.count() * 4 >= value.len()
+    // Each window counts by itself, so that a readable prefix cannot hide a token.
+    let pairs = Vec::from_iter(plain.as_bytes().array_windows().map(is_unusual));
+    let mut windows = pairs.windows(SHORTEST_RANDOM - 1);
+    has_long_run || windows.any(|it| it.iter().filter(|it| **it).count() >= UNUSUAL_PAIRS)
+}
+
+/// Whether these characters rarely follow each other within a word or a number.
+fn is_unusual(pair: &[u8; 2]) -> bool {
+    let [first, second] = pair;
+    if !pair.iter().all(u8::is_ascii_alphanumeric) {
+        return false;
+    }
+    if pair.iter().any(u8::is_ascii_digit) {
+        return first.is_ascii_digit() != second.is_ascii_digit();
+    }
+    let letters = pair.map(|letter| letter.to_ascii_lowercase());
+    let is_common = letters.iter().any(|letter| b"aeiouy".contains(letter))
+        || CLUSTERS.as_bytes().array_windows().any(|cluster| *cluster == letters);
+    !is_common || (first.is_ascii_lowercase() && second.is_ascii_uppercase())
 }
 
 #[cfg(test)]
