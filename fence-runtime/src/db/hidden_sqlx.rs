@@ -66,6 +66,12 @@ pub(crate) fn logs_statements(options: &impl ConnectOptions) -> bool {
     fields.rsplit_once(" statements_level: ").is_some_and(|(_, level)| !level.starts_with("Off"))
 }
 
+/// False for MySQL's options with `found_rows(false)`. Only their `Debug` output shows that. Its
+/// test is in `tests/tests/databases/tx/upsert_rewriting.rs`.
+pub(crate) fn has_found_rows(options: &impl ConnectOptions) -> bool {
+    !format!("{options:?}").contains(" found_rows: false")
+}
+
 /// Whether sqlx was compiled with a TLS feature. Its test is `tests/old_driver/no_tls`.
 pub(crate) fn has_tls() -> bool {
     sqlx_core::net::tls::available()

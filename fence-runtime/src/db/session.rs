@@ -50,6 +50,8 @@ pub struct SessionSettings {
     pub(crate) checks_clients: bool,
     /// The server can end a connection whose client has stopped reading.
     pub(crate) ends_stalled_clients: bool,
+    /// The server counts a row that a write has matched but not changed. Only MySQL may not.
+    pub(crate) has_found_rows: bool,
     pub(crate) pooler: Pooler,
 }
 
@@ -140,14 +142,20 @@ pub trait Sessions: Sql {
         settings: &SessionSettings,
     ) -> Result<Box<dyn SessionState>, sqlx::Error>;
 
+    /// SQL that undoes that for the pool's hooks. After it and a commit through sqlx, the session
+    /// is writable, and sqlx counts no transaction. `None`: hooks can see neither.
+    fn suspend_session(&self, _session: &mut dyn SessionState) -> Option<String> {
+        None
+    }
+
     /// Restores that state before the next transaction. The pool's hooks may have changed the
-    /// session, or replaced the connection.
+    /// session. False: it had to start again, because it was suspended or its connection replaced.
     async fn resume_session(
         &self,
         conn: &mut Conn,
         session: &mut dyn SessionState,
         settings: &SessionSettings,
-    ) -> Result<(), sqlx::Error>;
+    ) -> Result<bool, sqlx::Error>;
 
     /// The server takes no connections yet, as during its recovery.
     fn is_starting(&self, _error: &sqlx::Error) -> bool {

@@ -34,6 +34,8 @@ impl Isolation {
 #[derive(Clone, Copy, Debug)]
 pub struct Opening {
     pub(crate) isolation: Isolation,
+    /// The builder or the transaction's options have set the level.
+    pub(crate) is_isolation_chosen: bool,
     /// The level is the fence's default, and not a choice for this transaction.
     pub(crate) inherits_isolation: bool,
     /// The server ends the transaction when no statement comes for this long (where it can).

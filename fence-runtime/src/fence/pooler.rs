@@ -149,7 +149,7 @@ async fn session_hook(
     let found = dialect.session_command(conn, Some(hooked.conn()), id).await?;
     let mut found = found.map(|it| ("after_connect", it));
     if found.is_none() {
-        hooked.release(POOLER_PROBE_TIMEOUT);
+        hooked.release(None, POOLER_PROBE_TIMEOUT);
         hooked.released().await;
         found = dialect.session_command(conn, None, id).await?.map(|it| ("after_release", it));
     }

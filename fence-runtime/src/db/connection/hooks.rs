@@ -25,8 +25,9 @@ const HELD: &str = "a released connection is acquired before it is used";
 #[async_trait]
 pub(crate) trait Hooked: Send + Sync {
     fn conn(&mut self) -> &mut Conn;
-    /// Runs `after_release` in the background.
-    fn release(&mut self, timeout: Duration);
+    /// Runs `after_release` in the background, after the SQL of
+    /// [`suspend_session`](crate::db::Sessions::suspend_session) if there is any.
+    fn release(&mut self, suspend: Option<String>, timeout: Duration);
     /// Runs `before_acquire` after a [`release`](Self::release). If that hook rejects the
     /// connection, a new one for this `purpose` replaces it. False: it was closed on release.
     fn acquire(
@@ -44,9 +45,27 @@ pub(crate) trait Hooked: Send + Sync {
 
 pub(super) struct PoolOfOne<DB: Backend> {
     pool: Pool<DB>,
-    /// `None` while it is released.
-    conn: Option<PoolConnection<DB>>,
+    conn: Lent<DB>,
     releasing: Option<JoinHandle<()>>,
+}
+
+/// `None` while it is released. Dropping it closes it, and runs no hook.
+struct Lent<DB: Backend>(Option<PoolConnection<DB>>);
+
+impl<DB: Backend> Drop for Lent<DB> {
+    fn drop(&mut self) {
+        drop(self.0.take().map(PoolConnection::detach));
+    }
+}
+
+async fn release<DB: Backend>(mut lent: Lent<DB>, suspend: Option<String>) -> sqlx::Result<()> {
+    if let Some(sql) = suspend {
+        let conn: &mut DB::Connection = lent.0.as_mut().expect(HELD);
+        DB::FenceAdapter::conn(conn).execute(&sql).await?;
+        hidden_sqlx::commit(conn).boxed().await?;
+    }
+    hidden_sqlx::return_to_pool(lent.0.take().expect(HELD)).await;
+    Ok(())
 }
 
 impl<DB: Backend> PoolOfOne<DB> {
@@ -66,25 +85,25 @@ impl<DB: Backend> PoolOfOne<DB> {
         };
         // Pools of `#[sqlx::test]` share the permits of a parent pool. Leave those to the tests.
         let pool = of_one(hidden_sqlx::with_parent(hooks.clone(), of_one(PoolOptions::new())));
-        let conn = Some(pool.acquire().boxed().await?);
+        let conn = Lent(Some(pool.acquire().boxed().await?));
         Ok(Self { pool, conn, releasing: None })
     }
 
     pub(super) fn into_inner(mut self) -> DB::Connection {
-        self.conn.take().expect(HELD).detach()
+        self.conn.0.take().expect(HELD).detach()
     }
 }
 
 #[async_trait]
 impl<DB: Backend> Hooked for PoolOfOne<DB> {
     fn conn(&mut self) -> &mut Conn {
-        DB::FenceAdapter::conn(self.conn.as_mut().expect(HELD))
+        DB::FenceAdapter::conn(self.conn.0.as_mut().expect(HELD))
     }
 
-    fn release(&mut self, timeout: Duration) {
-        if let Some(conn) = self.conn.take() {
-            let returned = with_timeout(timeout, hidden_sqlx::return_to_pool(conn));
-            self.releasing = Some(tokio::spawn(returned.map(drop).boxed()));
+    fn release(&mut self, suspend: Option<String>, timeout: Duration) {
+        if let Some(conn) = self.conn.0.take() {
+            let released = with_timeout(timeout, release(Lent(Some(conn)), suspend));
+            self.releasing = Some(tokio::spawn(released.map(drop).boxed()));
         }
     }
 
@@ -101,7 +120,7 @@ impl<DB: Backend> Hooked for PoolOfOne<DB> {
                 return Ok(false);
             }
             self.pool.set_connect_options(options);
-            self.conn = Some(self.pool.acquire().boxed().await?);
+            self.conn.0 = Some(self.pool.acquire().boxed().await?);
             Ok(true)
         })
     }
@@ -123,7 +142,7 @@ impl<DB: Backend> Hooked for PoolOfOne<DB> {
 
     async fn close(mut self: Box<Self>) {
         self.released().await;
-        if let Some(conn) = self.conn.take().or_else(|| self.pool.try_acquire()) {
+        if let Some(conn) = self.conn.0.take().or_else(|| self.pool.try_acquire()) {
             // The connection is gone afterwards, whatever the result.
             let _ = sqlx::Connection::close(conn.detach()).await;
         }
@@ -132,7 +151,6 @@ impl<DB: Backend> Hooked for PoolOfOne<DB> {
 
 impl<DB: Backend> Drop for PoolOfOne<DB> {
     fn drop(&mut self) {
-        drop(self.conn.take().map(PoolConnection::detach));
         if let Some(releasing) = &self.releasing {
             releasing.abort();
         }

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     base::{limits::DISCONNECT_TIMEOUT, model::lease::OwnerToken},
-    db::SessionState,
+    db::{Dialect, SessionState},
 };
 
 /// How long an unused connection stays open, unless the pool's or the server's timeout is shorter.
@@ -39,6 +39,7 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Live {
     pub(super) conn: Box<dyn Hooked>,
     pub(super) session: Box<dyn SessionState>,
+    pub(super) shown_to_hooks: ShownToHooks,
     pub(super) made: Instant,
     /// The run that used it last, and gets it again if it can.
     pub(super) run: Option<OwnerToken>,
@@ -48,6 +49,16 @@ pub(super) struct Live {
     pub(super) _open: Arc<()>,
 }
 
+/// How the pool's hooks get a job's session. fence keeps it read-only, and sqlx counts a
+/// transaction on it. A hook may reject either. Undoing both takes several round trips, so fence
+/// does that only for the successor of a connection that the hooks rejected when they first saw it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ShownToHooks {
+    NotYet,
+    AsItIs,
+    Suspended,
+}
+
 impl Live {
     /// The runtime that polls the socket. Only call it where the connection is usable.
     fn runtime(&self) -> Handle {
@@ -55,10 +66,14 @@ impl Live {
     }
 
     /// Starts `after_release` and its ping in the background, unless they have run.
-    pub(super) fn release(&mut self, timeout: Duration) {
+    pub(super) fn release(&mut self, dialect: Dialect, timeout: Duration) {
+        let suspend = match self.shown_to_hooks {
+            ShownToHooks::Suspended => dialect.suspend_session(&mut *self.session),
+            ShownToHooks::NotYet | ShownToHooks::AsItIs => None,
+        };
         let runtime = self.runtime();
         let _inside = runtime.enter();
-        self.conn.release(timeout);
+        self.conn.release(suspend, timeout);
     }
 
     /// Keeps the I/O thread until the connection is closed.

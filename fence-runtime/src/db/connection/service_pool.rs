@@ -28,6 +28,8 @@ pub(crate) trait ServicePool: Any + Send + Sync {
     fn has_renewal_options(&self) -> bool;
     /// Whether the pool's options were replaced after the fence was built.
     fn has_new_options(&self) -> bool;
+    /// See [`hidden_sqlx::has_found_rows`].
+    fn has_found_rows(&self) -> bool;
     fn acquire_timeout(&self) -> Duration;
     fn idle_timeout(&self) -> Option<Duration>;
     fn max_lifetime(&self) -> Option<Duration>;
@@ -114,6 +116,10 @@ impl<DB: Backend> ServicePool for TypedPool<DB> {
 
     fn has_new_options(&self) -> bool {
         !Arc::ptr_eq(&self.first_options, &self.pool.connect_options())
+    }
+
+    fn has_found_rows(&self) -> bool {
+        hidden_sqlx::has_found_rows(&self.options(Purpose::FencedPool))
     }
 
     fn acquire_timeout(&self) -> Duration {

@@ -25,8 +25,12 @@ use crate::base::limits::READ_IDLE_TIMEOUT;
 const LONGEST_WAIT: u32 = 2_147_483;
 
 impl Connecting for My {
-    fn options(options: MySqlConnectOptions, _: Purpose) -> MySqlConnectOptions {
-        options
+    /// fence reads a count of zero as "no row matched". The service's queries keep its own choice.
+    fn options(options: MySqlConnectOptions, purpose: Purpose) -> MySqlConnectOptions {
+        match purpose {
+            Purpose::Setup | Purpose::Renewal | Purpose::Leases => options.found_rows(true),
+            _ => options,
+        }
     }
 
     fn address(options: &MySqlConnectOptions) -> String {
@@ -58,7 +62,8 @@ impl Sessions for My {
         // The renewal connection is idle between runs, and the server must not abort it.
         let own = format!(
             "SET SESSION sql_safe_updates = 0, autocommit = 1, {READ_ONLY} = 0, \
-             wait_timeout = {LONGEST_WAIT}"
+             wait_timeout = {LONGEST_WAIT}, sql_select_limit = {}",
+            u64::MAX
         );
         let sql = match purpose {
             // `build` reports a read-only server in its own words.
@@ -84,22 +89,30 @@ impl Sessions for My {
         Ok(Box::new(start_session(conn.typed::<Self>(), settings.idle_limit).await?))
     }
 
+    /// The next start would take a job's timeouts for the session's own.
+    fn suspend_session(&self, _: &mut dyn SessionState) -> Option<String> {
+        Some(format!(
+            "SET SESSION {READ_ONLY} = DEFAULT, autocommit = DEFAULT, \
+             innodb_lock_wait_timeout = @fence_lock_limit, \
+             {STATEMENT_TIMEOUT_SETTING} = @fence_statement_limit"
+        ))
+    }
+
     async fn resume_session(
         &self,
         conn: &mut Conn,
         timeouts: &mut dyn SessionState,
         settings: &SessionSettings,
-    ) -> Result<(), sqlx::Error> {
+    ) -> Result<bool, sqlx::Error> {
         let conn = conn.typed::<Self>();
         let timeouts = timeouts.typed::<Self>();
-        match is_started(conn) {
-            true => timeouts.is_stale = true,
-            false => {
-                self.prepare(conn, Purpose::Jobs(*settings)).await?;
-                *timeouts = start_session(conn, settings.idle_limit).await?;
-            }
+        if is_started(conn) {
+            timeouts.is_stale = true;
+            return Ok(true);
         }
-        Ok(())
+        self.prepare(conn, Purpose::Jobs(*settings)).await?;
+        *timeouts = start_session(conn, settings.idle_limit).await?;
+        Ok(false)
     }
 
     /// `max_connections`, `max_user_connections`, and the limit of an account.

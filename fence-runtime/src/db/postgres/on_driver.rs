@@ -20,12 +20,18 @@ use crate::db::{
 };
 
 statements! {
-    /// The advisory lock lets `FIND_BY_LOCK` find the transaction.
+    /// The advisory lock lets `FIND_BY_LOCK` find the transaction. As `build` does for the fence's
+    /// own pool, this requires a choice if the driver's level is above READ COMMITTED.
     BEGIN_ON_DRIVER = "
         SELECT pg_try_advisory_xact_lock_shared($lock),
             set_config('fence.first_role', current_setting('role'), true),
             CASE WHEN $check <> '' THEN
-                set_config('client_connection_check_interval', $check, true) END";
+                set_config('client_connection_check_interval', $check, true) END,
+            CASE WHEN $is_chosen = 0 AND current_setting('transaction_isolation') NOT LIKE 'read %'
+                THEN 'fence: the pool of `ctx.on` has the isolation level '
+                    || upper(current_setting('transaction_isolation')) || ', so choose the level of
+                    fenced transactions. Add `.isolation(level)` to the builder or to `TxOptions`'
+                END::int";
 
     /// The job may have switched to a role that cannot write fence's tables.
     USE_FIRST_ROLE = "SELECT set_config('role', current_setting('fence.first_role'), true)";
@@ -48,8 +54,10 @@ pub(crate) fn session(tx_id: &str) -> Values {
 
 fn start(settings: &SessionSettings, tx_id: &str, opening: &Opening, access: &str) -> List {
     let check = settings.checks_clients.then(|| milliseconds(CLIENT_CHECK_INTERVAL).to_string());
-    List::text(format!("SET TRANSACTION ISOLATION LEVEL {} {access}", opening.isolation.level()))
-        .and(&[BEGIN_ON_DRIVER], &values!(..session(tx_id), check: check))
+    let is_chosen = opening.is_isolation_chosen;
+    let level = is_chosen.then(|| format!("ISOLATION LEVEL {} ", opening.isolation.level()));
+    List::text(format!("SET TRANSACTION {}{access}", level.unwrap_or_default()))
+        .and(&[BEGIN_ON_DRIVER], &values!(..session(tx_id), check: check, is_chosen: is_chosen))
         .then(timeouts(settings, opening, true))
 }
 

@@ -155,20 +155,29 @@ impl Sessions for Pg {
         Ok(Box::new(start_session(conn.typed::<Self>(), settings).await?))
     }
 
+    /// The hooks may keep or replace the connection, so fence cannot know what is prepared on it.
+    fn suspend_session(&self, session: &mut dyn SessionState) -> Option<String> {
+        let session = session.typed::<Self>();
+        session.prepared = None;
+        let set = if session.is_pooled() { "" } else { "SET default_transaction_read_only = off" };
+        Some(format!("BEGIN; {set}"))
+    }
+
     async fn resume_session(
         &self,
         conn: &mut Conn,
         session: &mut dyn SessionState,
         settings: &SessionSettings,
-    ) -> Result<(), sqlx::Error> {
+    ) -> Result<bool, sqlx::Error> {
         let conn = conn.typed::<Self>();
         let session = session.typed::<Self>();
         if is_started(conn) {
             session.is_stale = !session.is_pooled();
-        } else {
-            *session = start_session(conn, settings).await?;
+            return Ok(true);
         }
-        Ok(())
+        let prepared = session.prepared.take().map(|_| HashSet::new());
+        *session = Session { prepared, ..start_session(conn, settings).await? };
+        Ok(false)
     }
 
     fn is_starting(&self, error: &sqlx::Error) -> bool {

@@ -96,11 +96,11 @@ impl Sessions for Lite {
         conn: &mut Conn,
         session: &mut dyn SessionState,
         settings: &SessionSettings,
-    ) -> Result<(), sqlx::Error> {
+    ) -> Result<bool, sqlx::Error> {
         let conn = conn.typed::<Self>();
         let session = session.typed::<Self>();
         self.prepare(conn, Purpose::Jobs(*settings)).await?;
         session.hooks = Hooks::install(conn).await?;
-        Ok(())
+        Ok(true)
     }
 }

@@ -4,16 +4,27 @@ use super::tokens::Token;
 
 /// Functions that return one of their operands.
 const CHOICES: [&str; 5] = ["COALESCE", "IFNULL", "GREATEST", "LEAST", "LAST_INSERT_ID"];
+/// Other functions that have one result within a statement.
+const PURE: [&str; 7] = ["VALUES", "VALUE", "NULLIF", "NOW", "LOWER", "UPPER", "SIGN"];
 /// An operand follows these words, so an `END` after one of them is a column's name.
 const OPERATORS: [&str; 8] = ["CASE", "WHEN", "THEN", "ELSE", "AND", "OR", "NOT", "BETWEEN"];
 
 pub(super) enum Expression<'t, 's> {
     Parentheses(&'t [Token<'s>]),
-    /// The results of an `IF` or a `CASE`.
-    Condition(Vec<&'t [Token<'s>]>),
+    Condition(Condition<'t, 's>),
     /// The operands of one of the [`CHOICES`].
     Choice(Vec<&'t [Token<'s>]>),
     Other,
+}
+
+/// An `IF` or a `CASE`.
+#[derive(Default)]
+pub(super) struct Condition<'t, 's> {
+    /// The `x` of `CASE x WHEN …`. Empty for the other forms.
+    pub(super) operand: &'t [Token<'s>],
+    pub(super) tests: Vec<&'t [Token<'s>]>,
+    /// One for each test, and then that of the `ELSE`.
+    pub(super) results: Vec<&'t [Token<'s>]>,
 }
 
 impl<'t, 's> Expression<'t, 's> {
@@ -23,16 +34,26 @@ impl<'t, 's> Expression<'t, 's> {
         }
         let Some((first, rest)) = tokens.split_first() else { return Self::Other };
         if first.is("CASE") {
-            return case_results(tokens).map_or(Self::Other, Self::Condition);
+            return case(tokens).map_or(Self::Other, Self::Condition);
         }
         match in_parentheses(rest).map(split_list) {
-            Some(operands) if first.is("IF") => {
-                Self::Condition(operands.into_iter().skip(1).collect())
+            Some(mut tests) if first.is("IF") => {
+                let results = tests.split_off(1);
+                Self::Condition(Condition { operand: &[], tests, results })
             }
             Some(operands) if CHOICES.iter().any(|name| first.is(name)) => Self::Choice(operands),
             _ => Self::Other,
         }
     }
+}
+
+/// Whether a copy of the expression has the same value, and no side effect or bound parameter.
+pub(super) fn is_repeatable(tokens: &[Token]) -> bool {
+    let is_known = |name: &Token| CHOICES.iter().chain(&PURE).any(|known| name.is(known));
+    let is_name = |token: &Token| token.is_word() || token.text.starts_with(['`', '"']);
+    let mut calls = tokens.windows(2).filter(|pair| is_name(&pair[0]) && pair[1].is("("));
+    let has = |text: &str| tokens.iter().any(|token| token.is(text));
+    calls.all(|call| is_known(&call[0])) && !["?", "@", "NEXT", "NEXTVAL"].into_iter().any(has)
 }
 
 /// Splits at the commas that are outside parentheses.
@@ -47,10 +68,10 @@ fn in_parentheses<'t, 's>(tokens: &'t [Token<'s>]) -> Option<&'t [Token<'s>]> {
     (open.is("(") && close.is(")") && is_one_pair).then_some(inner)
 }
 
-/// What follows each `THEN` and the `ELSE`. `None` unless the tokens are one whole `CASE`.
-fn case_results<'t, 's>(tokens: &'t [Token<'s>]) -> Option<Vec<&'t [Token<'s>]>> {
-    let mut results = Vec::new();
-    let mut result_start = None;
+/// `None` unless the tokens are one whole `CASE`.
+fn case<'t, 's>(tokens: &'t [Token<'s>]) -> Option<Condition<'t, 's>> {
+    let mut condition = Condition::default();
+    let mut keyword_at = 0;
     let mut nested = 0;
     for (at, token) in tokens.iter().enumerate().skip(1) {
         if token.depth > tokens[0].depth {
@@ -62,11 +83,16 @@ fn case_results<'t, 's>(tokens: &'t [Token<'s>]) -> Option<Vec<&'t [Token<'s>]>>
         } else if nested > 0 {
             nested -= usize::from(is_end);
         } else if is_end || ["WHEN", "THEN", "ELSE"].iter().any(|word| token.is(word)) {
-            results.extend(result_start.map(|start| &tokens[start..at]));
-            if is_end {
-                return (at + 1 == tokens.len()).then_some(results);
+            let part = &tokens[keyword_at + 1..at];
+            match &tokens[keyword_at] {
+                keyword if keyword.is("CASE") => condition.operand = part,
+                keyword if keyword.is("WHEN") => condition.tests.push(part),
+                _ => condition.results.push(part),
             }
-            result_start = (!token.is("WHEN")).then_some(at + 1);
+            if is_end {
+                return (at + 1 == tokens.len()).then_some(condition);
+            }
+            keyword_at = at;
         }
     }
     None

@@ -9,6 +9,7 @@ mod properties;
 mod tokens;
 pub(crate) mod transaction_end;
 pub(crate) mod upsert;
+pub(crate) mod upsert_counters;
 
 /// The statements that may be a terminal write.
 const WRITES: [&str; 5] = ["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE"];

@@ -1,7 +1,7 @@
 //! `INSERT … ON DUPLICATE KEY UPDATE` on MySQL and MariaDB.
 //!
-//! sqlx sets `CLIENT_FOUND_ROWS`, so the server counts a duplicate that it leaves unchanged like an
-//! inserted row. That is right for an update to equal values. It is wrong for `UPDATE id = id` and
+//! By default, the server counts a duplicate that it leaves unchanged like an inserted row. That is
+//! right for an update to equal values. It is wrong for `UPDATE id = id` and
 //! `UPDATE v = IF(…, …, v)`, which is how these servers spell `DO NOTHING` and `DO UPDATE … WHERE`.
 //! Such a statement is made to count the rows that it keeps.
 
@@ -9,8 +9,9 @@ use std::ops::Range;
 
 use super::{
     Syntax,
-    expression::{Expression, split_list},
+    expression::{Condition, Expression, is_repeatable, split_list},
     tokens::{Token, tokens},
+    upsert_counters::{self, Test},
 };
 
 /// A statement whose row count does not prove a write.
@@ -23,11 +24,6 @@ pub(crate) enum Upsert {
     /// `IGNORE`, or a condition that is mixed with another function, can keep the row.
     Uncountable,
 }
-
-/// Runs before a statement that counts.
-pub(crate) const RESET_SKIPPED: &str = "SET @fence_skipped = 0";
-/// Runs after it.
-pub(crate) const SELECT_SKIPPED: &str = "SELECT CAST(@fence_skipped AS UNSIGNED) AS skipped";
 
 /// How deeply expressions may be nested. It limits the recursion.
 const MAX_DEPTH: usize = 64;
@@ -42,10 +38,16 @@ enum Effect {
     Fills,
     /// It is the column itself, at this place in the statement.
     Keeps(Range<usize>),
-    /// It is a condition, and these branches leave the column as it is.
-    Guards(Vec<Range<usize>>),
+    /// It is a condition that can keep the column. These are its tests, with the nested ones.
+    Guards(Vec<Test>),
     /// A condition can keep the old value, but has no branch at which to count that.
     MayKeep,
+}
+
+struct Assignment {
+    effect: Effect,
+    /// For an assignment without a condition, SQL that tests whether it will keep its column.
+    keeps: Option<String>,
 }
 
 impl Upsert {
@@ -53,38 +55,57 @@ impl Upsert {
         if syntax != Syntax::MySql {
             return None;
         }
-        let Some(effects) = effects(sql) else {
+        let Some(assignments) = assignments(sql) else {
             return has_ignore_after(sql, "UPDATE").then_some(Self::Uncountable);
         };
+        let effects = Vec::from_iter(assignments.iter().map(|it| &it.effect));
         if let Some(Effect::Keeps(first)) = effects.first()
             && effects.iter().all(|effect| matches!(effect, Effect::Keeps(_)))
         {
-            return Some(Self::Skips(counting(sql, std::slice::from_ref(first))));
+            return Some(Self::Skips(upsert_counters::around_column(sql, first.clone())));
         }
         if has_ignore_after(sql, "INSERT") {
             return Some(Self::Uncountable);
         }
         // Beside an unconditional assignment, a condition guards only its column, and not the row.
-        if effects.contains(&Effect::Replaces) {
+        if effects.contains(&&Effect::Replaces) {
             return None;
         }
-        // One counter is enough: if another assignment changes the row, the server counts it twice,
-        // so it stays a write.
-        for effect in &effects {
-            if let Effect::Guards(branches) = effect {
-                return Some(Self::Guarded(counting(sql, branches)));
+        let mut guards = Vec::new();
+        let mut others_keep = vec!["1"];
+        for Assignment { effect, keeps } in &assignments {
+            match (effect, keeps) {
+                (Effect::Keeps(_), _) => {}
+                (Effect::Guards(tests), _) => guards.push(tests.as_slice()),
+                // The first guard evaluates these, so it cannot see an earlier assignment's change.
+                (_, Some(keeps)) if !guards.is_empty() => others_keep.push(keeps),
+                _ => others_keep.push("0"),
             }
         }
-        effects.contains(&Effect::MayKeep).then_some(Self::Uncountable)
+        if guards.is_empty() {
+            return effects.contains(&&Effect::MayKeep).then_some(Self::Uncountable);
+        }
+        Some(Self::Guarded(upsert_counters::in_tests(sql, &guards, &others_keep.join(" AND "))))
     }
 }
 
-/// Whether an upsert has one list of values, or the form `INSERT … SET`.
-pub(crate) fn inserts_one_row(sql: &str) -> bool {
-    let outer = tokens(sql, Syntax::MySql).filter(|token| token.depth == 0);
-    let head = Vec::from_iter(outer.take_while(|token| !token.is("UPDATE")));
-    let has = |word| head.iter().any(|token| token.is(word));
-    !has("SELECT") && (has("SET") || (has("VALUES") || has("VALUE")) && !has(","))
+/// How many rows an upsert lists after `VALUES` or `SET`. `None` if a query provides them.
+pub(crate) fn listed_rows(sql: &str) -> Option<u64> {
+    const SOURCES: [&str; 5] = ["SELECT", "TABLE", "SET", "VALUES", "VALUE"];
+    let is_source = |token: &Token| SOURCES.iter().any(|word| token.is(word));
+    let head = tokens(sql, Syntax::MySql).take_while(|it| it.depth > 0 || !it.is("UPDATE"));
+    let head = Vec::from_iter(head);
+    // The source may be in parentheses.
+    let depth = head.iter().filter(|it| is_source(it)).map(|it| it.depth).min()?;
+    let source = head.iter().filter(|it| it.depth == depth).skip_while(|it| !is_source(it));
+    let count = |word| source.clone().filter(|token| token.is(word)).count() as u64;
+    if count("SELECT") + count("TABLE") > 0 {
+        None
+    } else if count("SET") > 0 {
+        Some(1)
+    } else {
+        Some(count(",") + count("UNION") + 1)
+    }
 }
 
 fn has_ignore_after(sql: &str, verb: &str) -> bool {
@@ -98,8 +119,8 @@ fn is_modifier(token: &Token) -> bool {
     ["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY"].iter().any(|word| token.is(word))
 }
 
-/// One for each assignment after `ON DUPLICATE KEY UPDATE`. `None` if there is no such clause.
-fn effects(sql: &str) -> Option<Vec<Effect>> {
+/// What follows `ON DUPLICATE KEY UPDATE`. `None` if there is no such clause.
+fn assignments(sql: &str) -> Option<Vec<Assignment>> {
     let mut rest = tokens(sql, Syntax::MySql);
     rest.next().filter(|verb| verb.is("INSERT"))?;
     let mut after_key = false;
@@ -108,12 +129,14 @@ fn effects(sql: &str) -> Option<Vec<Effect>> {
     // `:` is the first half of `:=`.
     let clause = Vec::from_iter(clause.filter(|token| !token.is(":")));
     let table = table(sql);
-    let effects = split_list(&clause).into_iter().map(|assignment| {
+    let assignments = split_list(&clause).into_iter().map(|assignment| {
         let at = assignment.iter().position(|token| token.is("="))?;
         let column = Column { table: &table, name: assignment[..at].last()? };
-        Some(column.effect_of(&assignment[at + 1..], MAX_DEPTH))
+        let value = &assignment[at + 1..];
+        let effect = column.effect_of(value, MAX_DEPTH);
+        Some(Assignment { effect, keeps: column.test_of_choice(sql, value) })
     });
-    effects.collect()
+    assignments.collect()
 }
 
 /// The target of an assignment.
@@ -125,62 +148,88 @@ struct Column<'a> {
 impl Column<'_> {
     fn effect_of(&self, value: &[Token], depth_left: usize) -> Effect {
         let Some(depth_left) = depth_left.checked_sub(1) else { return Effect::MayKeep };
-        let effects_of = |parts: Vec<&[Token]>| {
-            Vec::from_iter(parts.into_iter().map(|part| self.effect_of(part, depth_left)))
+        let effects_of = |parts: &[&[Token]]| {
+            Vec::from_iter(parts.iter().map(|part| self.effect_of(part, depth_left)))
         };
         match Expression::of(value) {
             Expression::Parentheses(inner) => self.effect_of(inner, depth_left),
-            Expression::Condition(branches) => effect_of_condition(effects_of(branches)),
-            Expression::Choice(operands) => effect_of_choice(value, &effects_of(operands)),
+            Expression::Condition(it) => effect_of_condition(&it, &effects_of(&it.results)),
+            Expression::Choice(operands) => effect_of_choice(value, &effects_of(&operands)),
             Expression::Other => match self.position(value) {
                 Some(place) => Effect::Keeps(place),
-                None => self.zero_addends(value).map_or(Effect::Replaces, Effect::Guards),
+                None => self.effect_of_sum(value).unwrap_or(Effect::Replaces),
             },
         }
     }
 
-    /// The zeros of `column + IF(…, …, 0)`, or of such a difference or `CASE`.
-    fn zero_addends(&self, value: &[Token]) -> Option<Vec<Range<usize>>> {
+    /// A zero keeps the column in `column + IF(…, …, 0)`, and in such a difference or `CASE`.
+    fn effect_of_sum(&self, value: &[Token]) -> Option<Effect> {
         let sign = value.iter().position(|token| token.is("+") || token.is("-"))?;
-        self.position(&value[..sign])?;
-        let Expression::Condition(branches) = Expression::of(&value[sign + 1..]) else {
+        let column = self.position(&value[..sign])?;
+        let Expression::Condition(condition) = Expression::of(&value[sign + 1..]) else {
             return None;
         };
-        let zeros = branches.into_iter().filter_map(|branch| match branch {
-            [zero] if zero.is("0") => Some(zero.start..end(zero)),
-            _ => None,
+        let addends = condition.results.iter().map(|addend| match addend {
+            [zero] if zero.is("0") => Effect::Keeps(column.clone()),
+            _ => Effect::Replaces,
         });
-        Some(Vec::from_iter(zeros)).filter(|zeros| !zeros.is_empty())
+        Some(effect_of_condition(&condition, &Vec::from_iter(addends)))
+    }
+
+    /// SQL that compares a value such as `GREATEST(column, …)` with the column, byte by byte.
+    fn test_of_choice(&self, sql: &str, value: &[Token]) -> Option<String> {
+        let Expression::Choice(operands) = Expression::of(value) else { return None };
+        let column = &sql[operands.into_iter().find_map(|operand| self.position(operand))?];
+        let choice = &sql[place(value).filter(|_| is_repeatable(value))?];
+        Some(format!("CAST({choice} AS BINARY) <=> CAST({column} AS BINARY)"))
     }
 
     /// If the value is this `column`, `table.column` or `database.table.column`.
     fn position(&self, value: &[Token]) -> Option<Range<usize>> {
         let (last, path) = value.split_last()?;
         let path = Vec::from_iter(path.iter().map(name));
-        (is_column(last, self.name) && self.table.ends_with(&path))
-            .then(|| value[0].start..end(last))
+        place(value).filter(|_| is_column(last, self.name) && self.table.ends_with(&path))
     }
 }
 
-fn effect_of_condition(branches: Vec<Effect>) -> Effect {
-    let mut keeping = Vec::new();
-    for branch in &branches {
-        match branch {
-            Effect::Keeps(place) => keeping.push(place.clone()),
-            Effect::Guards(places) => keeping.extend_from_slice(places),
-            Effect::MayKeep => return Effect::MayKeep,
-            Effect::Replaces | Effect::Merges | Effect::Fills => {}
-        }
-    }
-    if !keeping.is_empty() {
-        Effect::Guards(keeping)
-    } else if branches.contains(&Effect::Fills) {
+fn effect_of_condition(condition: &Condition, results: &[Effect]) -> Effect {
+    let can_keep = results.iter().any(|it| matches!(it, Effect::Keeps(_) | Effect::Guards(_)));
+    if results.contains(&Effect::MayKeep) {
         Effect::MayKeep
-    } else if branches.contains(&Effect::Merges) {
+    } else if can_keep {
+        tests_of(condition, results).map_or(Effect::MayKeep, Effect::Guards)
+    } else if results.contains(&Effect::Fills) {
+        Effect::MayKeep
+    } else if results.contains(&Effect::Merges) {
         Effect::Merges
     } else {
         Effect::Replaces
     }
+}
+
+/// In the order of the statement. `None` if counters in them could change the result.
+fn tests_of(condition: &Condition, results: &[Effect]) -> Option<Vec<Test>> {
+    let count = condition.tests.len();
+    if count > 1 && !is_repeatable(condition.operand) {
+        return None;
+    }
+    let keeps = |at| matches!(results.get(at), Some(Effect::Keeps(_)));
+    let mut tests = Vec::new();
+    for (at, result) in results.iter().enumerate() {
+        if let Some(test) = condition.tests.get(at) {
+            tests.push(Test {
+                place: place(test)?,
+                operand: place(condition.operand),
+                keeps_if_true: keeps(at),
+                keeps_if_false: at + 1 == count && keeps(count),
+            });
+        }
+        if let Effect::Guards(nested) = result {
+            tests.extend_from_slice(nested);
+        }
+    }
+    // The counters of a statement with a syntax error could overlap.
+    tests.is_sorted_by_key(|test| test.place.start).then_some(tests)
 }
 
 fn effect_of_choice(call: &[Token], operands: &[Effect]) -> Effect {
@@ -198,17 +247,6 @@ fn effect_of_choice(call: &[Token], operands: &[Effect]) -> Effect {
     } else {
         Effect::Merges
     }
-}
-
-/// The statement with a counter around the operand at each of these places, which are in order.
-fn counting(sql: &str, places: &[Range<usize>]) -> String {
-    let mut counting = sql.to_owned();
-    for place in places.iter().rev() {
-        let own = &sql[place.clone()];
-        let counted = format!("IF(@fence_skipped := @fence_skipped + 1, {own}, {own})");
-        counting.replace_range(place.clone(), &counted);
-    }
-    counting
 }
 
 /// What may qualify a column of the target table: `["database", ".", "table", "."]`.
@@ -235,8 +273,10 @@ fn is_column(token: &Token, column: &Token) -> bool {
         && name(token).eq_ignore_ascii_case(name(column))
 }
 
-fn end(token: &Token) -> usize {
-    token.start + token.text.len()
+/// Where these tokens are in the statement. `None` if there are none.
+fn place(tokens: &[Token]) -> Option<Range<usize>> {
+    let last = tokens.last()?;
+    Some(tokens[0].start..last.start + last.text.len())
 }
 
 #[cfg(test)]
@@ -261,7 +301,9 @@ mod tests {
     /// The number of counters, or `None` for an uncountable statement.
     fn counters(sql: &str) -> Option<usize> {
         match Upsert::of(sql, Syntax::MySql) {
-            Some(Upsert::Skips(sql) | Upsert::Guarded(sql)) => Some(sql.matches(":=").count()),
+            Some(Upsert::Skips(sql) | Upsert::Guarded(sql)) => {
+                Some(sql.matches("@fence_rejected :=").count())
+            }
             Some(Upsert::Uncountable) => None,
             None => Some(0),
         }
@@ -272,7 +314,7 @@ mod tests {
         let deep = format!("a = {}a{}", "(".repeat(10_000), ")".repeat(10_000));
         for (update, expected) in [
             ("a = IF(f(a, b), VALUES(a), t.a)", Some(1)),
-            ("a = (IF(x, a, IF(y, 1, (a)))), b = IF(x, 1, b)", Some(2)),
+            ("a = (IF(x, a, IF(y, 1, (a)))), b = IF(x, 1, b)", Some(3)),
             ("a = CASE WHEN x THEN a WHEN y THEN CASE b WHEN 1 THEN a END ELSE a END", Some(3)),
             ("end = CASE WHEN end < t.end THEN 1 ELSE end END", Some(1)),
             ("b = GREATEST(b, VALUES(b)), a = IF(x, GREATEST(a, 1), a)", Some(1)),
@@ -287,6 +329,9 @@ mod tests {
             ("a = t.a + IF(x, VALUES(a), 0), b = GREATEST(b, 1)", Some(1)),
             ("a = a + IF(x, 1, 2)", Some(0)),
             ("a = IF(", Some(0)),
+            ("a = CASE f(b) WHEN 1 THEN a ELSE 2 END", Some(1)),
+            ("a = CASE f(b) WHEN 1 THEN a WHEN 2 THEN 3 END", None),
+            ("a = CASE ? WHEN 1 THEN a WHEN 2 THEN 3 END", None),
             ("a = COALESCE(IF(x, 1, NULL), a)", None),
             ("a = IF(x, 1, IFNULL(a, 0))", None),
             (&deep, None),
@@ -297,18 +342,19 @@ mod tests {
     }
 
     #[test]
-    fn only_one_list_of_values_is_known_to_be_one_row() {
+    fn only_listed_rows_are_known() {
         for (source, expected) in [
-            ("(a, b) VALUES (1, (SELECT 2)) AS new (c, d)", true),
-            ("SET a = 1, b = 2", true),
-            ("VALUES (1), (2)", false),
-            ("VALUES ROW(1), ROW(2)", false),
-            ("SELECT value FROM s", false),
-            ("(SELECT value FROM s)", false),
-            ("TABLE s", false),
+            ("(a, b) VALUES (1, (SELECT 2)) AS new (c, d)", Some(1)),
+            ("SET a = 1, b = 2", Some(1)),
+            ("VALUES (1), (2)", Some(2)),
+            ("VALUES ROW(1), ROW(2)", Some(2)),
+            ("(a, b) (VALUES ROW(1, 2), ROW(3, 4))", Some(2)),
+            ("SELECT value FROM s", None),
+            ("(SELECT value FROM s)", None),
+            ("TABLE s", None),
         ] {
             let sql = format!("INSERT t {source} ON DUPLICATE KEY UPDATE a = VALUES(a), b = b");
-            assert_eq!(super::inserts_one_row(&sql), expected, "{source}");
+            assert_eq!(listed_rows(&sql), expected, "{source}");
         }
     }
 

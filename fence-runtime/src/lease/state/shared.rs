@@ -56,8 +56,8 @@ pub(crate) struct FenceState {
     pub(crate) holder: String,
     pub(crate) telemetry: Telemetry,
     pub(crate) default_ttl: Duration,
-    /// The level of fenced transactions that set none.
-    pub(crate) isolation: Isolation,
+    /// The level of fenced transactions that set none, if the builder has chosen one.
+    pub(crate) isolation: Option<Isolation>,
     pub(crate) pruning: Pruning,
     pub(crate) seen: SeenLeases,
     #[cfg(feature = "testing")]

@@ -81,9 +81,15 @@ impl TxOptions {
         self
     }
 
-    pub(super) fn opening(self, ttl: Duration, default: Isolation, receipt: bool) -> Opening {
+    pub(super) fn opening(
+        self,
+        ttl: Duration,
+        default: Option<Isolation>,
+        receipt: bool,
+    ) -> Opening {
         Opening {
-            isolation: self.isolation.unwrap_or(default),
+            isolation: self.isolation.or(default).unwrap_or_default(),
+            is_isolation_chosen: self.isolation.or(default).is_some(),
             inherits_isolation: self.isolation.is_none(),
             idle_limit: self.idle_limit.unwrap_or_else(|| idle_limit(ttl)),
             lock_limit: self.lock_limit,

@@ -22,7 +22,8 @@ use crate::{
         Backend, Driver,
         statement::{
             Syntax, ignores_errors,
-            upsert::{RESET_SKIPPED, SELECT_SKIPPED, Upsert, inserts_one_row},
+            upsert::{Upsert, listed_rows},
+            upsert_counters::{self, Counters},
             why_not_a_write,
         },
     },
@@ -89,8 +90,8 @@ pub struct PendingWrite<'t, DB: Backend> {
 struct Response<DB: Database> {
     changed: u64,
     returned: u64,
-    /// The duplicates that an [`Upsert::Skips`] left alone.
-    skipped: u64,
+    /// All zero, unless the statement is an [`Upsert`] that counts.
+    counters: Counters,
     last_insert_id: Option<u64>,
     /// The returned rows, if the caller wants them.
     rows: Vec<DB::Row>,
@@ -217,7 +218,7 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
                  MySQL",
             ));
         }
-        if fetch && response.skipped > 0 {
+        if fetch && response.counters.skipped > 0 {
             if rows > 0 {
                 return Err(self.unwritten(
                     "returned new rows mixed with unchanged duplicates: insert one row at a time",
@@ -239,19 +240,16 @@ impl<'t, DB: Backend> PendingWrite<'t, DB> {
         sql: &str,
         upsert: Option<&Upsert>,
     ) -> Result<u64, Error> {
-        // The server's count of 2 proves that this row has changed, whatever one condition kept.
-        if (response.changed, response.skipped) == (2, 1) && inserts_one_row(sql) {
-            return Ok(2);
-        }
         if DB::FenceAdapter::SYNTAX != Syntax::MySql || response.returned == 0 {
-            return Ok(response.changed.saturating_sub(response.skipped));
+            let found_rows = self.tx.shared.connections.job_settings().has_found_rows;
+            return Ok(response.counters.written(response.changed, found_rows));
         }
         let clause = match upsert {
             _ if ignores_errors(sql) => "IGNORE",
             Some(Upsert::Guarded(_) | Upsert::Uncountable) => {
                 "a conditional ON DUPLICATE KEY UPDATE"
             }
-            _ => return Ok(response.returned.saturating_sub(response.skipped)),
+            _ => return Ok(response.returned.saturating_sub(response.counters.skipped)),
         };
         Err(self.unwritten(&format!(
             "changed an unknown number of rows, because MariaDB can return unchanged rows with \
@@ -302,8 +300,13 @@ async fn send<DB: Backend>(
     fetch: bool,
 ) -> Result<Response<DB>, sqlx::Error> {
     let mut parts = executor.fetch_many(statement);
-    let mut response =
-        Response { changed: 0, returned: 0, skipped: 0, last_insert_id: None, rows: Vec::new() };
+    let mut response = Response {
+        changed: 0,
+        returned: 0,
+        counters: Counters::default(),
+        last_insert_id: None,
+        rows: Vec::new(),
+    };
     while let Some(part) = parts.try_next().await? {
         match part {
             Either::Left(result) => {
@@ -326,11 +329,12 @@ async fn send_counting_duplicates<DB: Backend>(
     statement: Statement<DB>,
     fetch: bool,
 ) -> Result<Response<DB>, sqlx::Error> {
-    tx.used().executor::<DB>().execute(RESET_SKIPPED).await?;
+    let listed_rows = listed_rows(statement.sql.as_str());
+    tx.used().executor::<DB>().execute(upsert_counters::RESET).await?;
     let response = send(tx.used().executor::<DB>(), statement, fetch).await?;
-    let row = tx.used().executor::<DB>().fetch_all(SELECT_SKIPPED).await?.into_iter().next();
-    let skipped = DB::FenceAdapter::row(row.ok_or(sqlx::Error::RowNotFound)?).opt_int("skipped")?;
-    Ok(Response { skipped: skipped.ok_or(sqlx::Error::RowNotFound)?.unsigned_abs(), ..response })
+    let row = tx.used().executor::<DB>().fetch_all(upsert_counters::SELECT).await?.pop();
+    let row = DB::FenceAdapter::row(row.ok_or(sqlx::Error::RowNotFound)?);
+    Ok(Response { counters: Counters::read(&row, listed_rows)?, ..response })
 }
 
 pub(super) fn statement<'q, DB: Backend>(

@@ -1,5 +1,7 @@
 //! Poolers, pool hooks, failover and broken connections.
 
+#[cfg(feature = "servers")]
+mod checking_hooks;
 mod connecting;
 #[cfg(feature = "servers")]
 mod demotion;

@@ -15,4 +15,6 @@ pub(crate) mod returning;
 #[cfg(feature = "servers")]
 pub(crate) mod upsert;
 #[cfg(feature = "servers")]
+mod upsert_rewriting;
+#[cfg(feature = "servers")]
 mod wrong_binds;

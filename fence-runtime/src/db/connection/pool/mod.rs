@@ -9,7 +9,10 @@ mod rejected;
 use std::{
     future::{Future, pending},
     io,
-    sync::{Arc, PoisonError},
+    sync::{
+        Arc, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -34,7 +37,7 @@ use self::{
 use super::{
     budget::{Access, Budget, Size},
     connector::{ConnectError, Connector, Unavailable, is_transient},
-    idle::{Idle, IdleList, Live, close_all},
+    idle::{Idle, IdleList, Live, ShownToHooks, close_all},
     io_thread::{IoThread, opening_on},
     timeout::{is_disconnect, with_timeout},
 };
@@ -83,6 +86,8 @@ pub(crate) struct Connections {
     reports: Arc<Semaphore>,
     rejected: RejectedQueue,
     returned: Notify,
+    /// The next job connection replaces one that `after_release` closed when it first saw it.
+    suspends_next: AtomicBool,
 }
 
 /// The connections for one purpose.
@@ -131,6 +136,7 @@ impl Connections {
             reports: Arc::new(Semaphore::new(REPORT_CONNECTIONS)),
             rejected: RejectedQueue::default(),
             returned: Notify::new(),
+            suspends_next: AtomicBool::new(false),
         })
     }
 
@@ -307,13 +313,20 @@ impl Connections {
         settings: SessionSettings,
     ) -> Result<bool, sqlx::Error> {
         // A further connection becomes idle without being used, so it may not be released yet.
-        live.release(self.connector.response_timeout);
+        live.release(self.dialect(), self.connector.response_timeout);
         // `before_acquire` can have the connection replaced by a new one.
         let acquired = live.conn.acquire(&*self.connector.pool, self.jobs.purpose);
+        let is_first = live.shown_to_hooks == ShownToHooks::NotYet;
         if !opening_on(live.io_thread.as_deref(), acquired).await? {
+            self.suspends_next.fetch_or(is_first, Relaxed);
             return Ok(false);
         }
-        self.dialect().resume_session(live.conn.conn(), &mut *live.session, &settings).await?;
+        let is_kept =
+            self.dialect().resume_session(live.conn.conn(), &mut *live.session, &settings).await?;
+        if is_first {
+            live.shown_to_hooks =
+                if is_kept { ShownToHooks::AsItIs } else { ShownToHooks::Suspended };
+        }
         Ok(true)
     }
 
@@ -331,9 +344,11 @@ impl Connections {
             }
             purpose => self.connector.session(*purpose),
         };
+        let suspends = user.run().is_some() && self.suspends_next.swap(false, Relaxed);
         Ok(Live {
             conn,
             session,
+            shown_to_hooks: if suspends { ShownToHooks::Suspended } else { ShownToHooks::NotYet },
             made: Instant::now(),
             run: user.run(),
             io_thread,
@@ -432,7 +447,7 @@ impl Connections {
         }
         if user.run().is_some() {
             // As in sqlx, this runs while the job does something else.
-            live.release(self.connector.response_timeout);
+            live.release(self.dialect(), self.connector.response_timeout);
         }
         self.kind(user).idle.push(live, pool);
     }

@@ -17,6 +17,43 @@ conformance! { on postgres, pgbouncer:
     a_completion_at_the_fences_level_outlasts_renewals,
 }
 
+mod direct {
+    fence_tests::conformance! { on postgres: the_pools_stricter_level_is_lowered_only_by_choice }
+    use super::*;
+}
+
+async fn the_pools_stricter_level_is_lowered_only_by_choice(db: PostgresDb) {
+    let rig = &Rig::new(db).await;
+    let unchosen = Fence::builder(rig.db.pool().clone()).build().await.unwrap();
+    let chosen = fence_tests::builder(rig.db.pool().clone()).build().await.unwrap();
+    let run = async |fence: &Fence<Postgres>, pool: &Fenced<Pool>, options, level: &str| {
+        let check =
+            format!("SELECT 1 / (current_setting('transaction_isolation') = '{level}')::int");
+        let check = check.as_str();
+        let job = payout(move |ctx, _| {
+            Box::pin(async move {
+                let on = ctx.on(pool);
+                on.read(async |_| anyhow::Ok(())).await?;
+                on.transaction_with(options, async |tx| send(tx.connection(), check).await).await
+            })
+        });
+        fence.run(job.with_work(Work::unnamed())).await.map_err(|error| error.to_string())
+    };
+    let default = TxOptions::new();
+    run(&unchosen, &rig.sealed, default, "read committed").await.unwrap();
+    for level in ["repeatable%5C%20read", "serializable"] {
+        let separator = if rig.db.url().contains('?') { '&' } else { '?' };
+        let option = format!("options=-c%20default_transaction_isolation%3D{level}");
+        let url = format!("{}{separator}{option}", rig.db.url());
+        let strict = &Fenced::new(driver::pool(&url, 1));
+        let error = run(&unchosen, strict, default, "read committed").await.unwrap_err();
+        assert!(error.contains("`.isolation(level)`"), "{error}");
+        let serializable = default.isolation(Isolation::Serializable);
+        run(&unchosen, strict, serializable, "serializable").await.unwrap();
+        run(&chosen, strict, default, "read committed").await.unwrap();
+    }
+}
+
 async fn a_completion_at_the_fences_level_outlasts_renewals(db: PostgresDb) {
     let rig = &Rig::new(db).await;
     let builder = rig.db.builder(rig.db.pool().clone()).isolation(Isolation::RepeatableRead);

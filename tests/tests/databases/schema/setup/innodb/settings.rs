@@ -16,6 +16,8 @@ use crate::schema::setup::{builder, works};
 conformance! { on mysql, mariadb:
     whatever_the_session_has_set,
     whatever_the_server_has_set,
+    a_repeated_note_keeps_the_lease_without_found_rows,
+    a_select_limit_hides_none_of_fences_rows,
     a_server_with_statement_based_replication,
     a_server_that_only_reads_is_refused,
     a_server_that_is_one_of_several_writers_is_refused,
@@ -151,6 +153,35 @@ async fn whatever_the_session_has_set(db: InnoDb) {
         assert!(seen.iter().all(|lease| lease.holder == "Jörg 👩"), "{charset}: {seen:?}");
         drop(db.sql("DELETE FROM fenced_job_leases").await);
     }
+}
+
+async fn a_repeated_note_keeps_the_lease_without_found_rows(db: InnoDb) {
+    db.sql(RUNS).await;
+    let pool = MySqlPoolOptions::new().connect_lazy_with(db.options("odd").found_rows(false));
+    let fence = db.builder(pool).build().await.unwrap();
+    let notes = job("notes", |ctx| {
+        Box::pin(async move {
+            ctx.progress("waiting").await?;
+            ctx.progress("waiting").await?;
+            let mut tx = ctx.begin().await?;
+            let unchanged = on::<InnoDb>(tx.executor(), "UPDATE runs SET status = status").await;
+            tx.commit().await?;
+            Ok::<_, Error>(unchanged.unwrap().rows)
+        })
+    });
+    assert_eq!(fence.run(notes).await.unwrap(), 0, "the job's own count follows the option");
+    works(&fence, "found_rows(false)").await;
+    writes(&db, &fence, "found_rows(false)").await;
+}
+
+async fn a_select_limit_hides_none_of_fences_rows(db: InnoDb) {
+    let other = db.fence().await;
+    for lease in ["a", "b", "c"] {
+        other.run(fence_tests::jobs::token_of(lease)).await.unwrap();
+    }
+    let pool = pool_with(&db, "SET sql_select_limit = 2", "utf8mb4");
+    let fence = db.builder(pool).build().await.unwrap();
+    assert_eq!(fence.lease_statuses().await.unwrap().len(), 3);
 }
 
 /// Settings of the server also apply to the connections of the keeper.
