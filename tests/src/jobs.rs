@@ -23,6 +23,7 @@ type Closure<'j, DB, T, E> =
 /// A job of a closure. Boxed, so that the code that runs a job is not compiled anew for each of a
 /// thousand closures.
 pub struct Job<'j, DB: Backend, T, E> {
+    path: &'static str,
     lease: Named,
     options: LeaseOptions,
     work: Work,
@@ -35,7 +36,7 @@ pub fn job<'j, DB: Backend, T, E>(
     body: impl for<'c> FnOnce(&'c FenceCtx<DB, Named>) -> Body<'c, T, E> + Send + 'j,
 ) -> Job<'j, DB, T, E> {
     let (lease, options, work) = (Named(lease.into()), LeaseOptions::new(), Work::unnamed());
-    Job { lease, options, work, body: Box::new(body) }
+    Job { path: "closure", lease, options, work, body: Box::new(body) }
 }
 
 /// A job that does nothing but hold its lease for a moment, and returns its fencing token.
@@ -119,6 +120,11 @@ impl<DB: Backend, T, E> Job<'_, DB, T, E> {
         self
     }
 
+    /// The path of its function, which gives it its default name.
+    pub fn path(self, path: &'static str) -> Self {
+        Self { path, ..self }
+    }
+
     fn with(mut self, change: impl FnOnce(LeaseOptions) -> LeaseOptions) -> Self {
         self.options = change(self.options);
         self
@@ -128,14 +134,14 @@ impl<DB: Backend, T, E> Job<'_, DB, T, E> {
 impl<DB: Backend, T: Send + 'static, E: Send + 'static> Job<'static, DB, T, E> {
     /// The same job, whose run first awaits this.
     pub fn after(self, first: impl Future<Output = ()> + Send + 'static) -> Self {
-        let Self { lease, options, work, body } = self;
+        let Self { path, lease, options, work, body } = self;
         let body = job(lease.0, move |ctx| {
             Box::pin(async move {
                 first.await;
                 body(ctx).await
             })
         });
-        Self { options, work, ..body }
+        Self { path, options, work, ..body }
     }
 }
 
@@ -146,7 +152,7 @@ impl<DB: Backend, T: Send, E: fmt::Display + Send> FencedJob for Job<'_, DB, T, 
     type Error = E;
 
     fn name(&self) -> &'static str {
-        "closure"
+        self.path
     }
 
     fn lease(&self) -> Named {

@@ -207,6 +207,13 @@ impl<DB: Backend> FenceBuilder<DB> {
         self
     }
 
+    /// Lets `.migrate()` create tables beside a lease table in use. Only for the `fence` command.
+    #[doc(hidden)]
+    pub fn second_fence(mut self) -> Self {
+        self.config.allows_second_fence = true;
+        self
+    }
+
     #[doc = page!("api/FenceBuilder.build")]
     pub async fn build(self) -> Result<Fence<DB>, Error> {
         let pool = self.checked_pool()?;

@@ -32,6 +32,8 @@ pub(crate) struct Config {
     pub(super) default_ttl: Duration,
     pub(super) isolation: Option<Isolation>,
     pub(crate) migrate: bool,
+    /// An operator has confirmed new tables beside a lease table in use.
+    pub(super) allows_second_fence: bool,
     pub(super) receipts: bool,
     pub(super) done_kept: Option<Duration>,
     pub(super) history: Option<Duration>,
@@ -54,6 +56,7 @@ impl Config {
             default_ttl: DEFAULT_TTL,
             isolation: None,
             migrate: false,
+            allows_second_fence: false,
             receipts: false,
             done_kept: None,
             history: None,

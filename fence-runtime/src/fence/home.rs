@@ -1,15 +1,18 @@
 //! Decides which schema holds the lease table.
 //!
 //! A service must never move to a new, empty table by accident: tokens would restart and finished
-//! work would repeat. Where two tables are plausible, `build` fails and names both.
+//! work would repeat. Where two tables are plausible, `build` fails and names both. Only `fence
+//! migrate` creates tables beside a lease table in use, unless a hook selects a tenant's schema.
 
 use tracing::warn;
 
+use super::config::Config;
 use crate::{
     base::error::{Error, ErrorKind},
     db::{
         Conn, Dialect, Pooler, Purpose, Tables,
         connection::connector::{Connector, close},
+        doctor::other_lease_tables,
         probe::{Place, is_used, mark_home},
     },
     lease::state::shared::database_error,
@@ -26,12 +29,16 @@ pub(super) struct Home {
 pub(super) async fn find(
     connector: &Connector,
     conn: &mut Conn,
-    schema: Option<&str>,
-    prefix: &str,
+    config: &Config,
     migrates: bool,
 ) -> Result<Home, Error> {
     let dialect = conn.dialect();
+    let (schema, prefix) = (config.schema.as_deref(), &*config.table_prefix);
+    let checks_others = migrates && !config.allows_second_fence;
     if let Some(tables) = dialect.only_place(conn, schema, prefix).await? {
+        if checks_others {
+            refuse_second_fence(conn, &tables, None).await?;
+        }
         return Ok(Home { tables, owner: None });
     }
     let is_pooled = connector.pooler == Some(Pooler::Transaction);
@@ -53,23 +60,17 @@ pub(super) async fn find(
         Some(old) if is_moved && !old.is_marked && current(&path) != Some(&old.schema) => {
             old_or_new((&mut *plain, old), (conn, path.first()), prefix).await?
         }
-        other => {
-            let place = first_on(&path)?;
-            if let Some(other) = other.filter(|_| migrates && !place.has_leases)
-                && other.schema != place.schema
-            {
-                warn!(
-                    schema = place.schema,
-                    other = other.schema,
-                    "creating a separate lease table beside the one in the login's default schema. \
-                     If this service has run jobs there, finished work will repeat: see \"Moving \
-                     to another schema\" in fence's `migrations/moving.md`"
-                );
-            }
-            place
-        }
+        _ => first_on(&path)?,
     };
     let tables = tables(dialect, place, prefix)?;
+    if checks_others && !place.has_leases {
+        // Each tenant's hook may select a schema of its own.
+        refuse_second_fence(conn, &tables, is_moved.then_some(&*place.schema)).await?;
+        // On MySQL, a hook may have left the database in which the service has run so far.
+        if schema.is_some() {
+            refuse_second_fence(&mut *plain, &tables, None).await?;
+        }
+    }
     let mut is_marked = place.is_marked;
     if migrates && !place.has_leases {
         // If the hook's role may not create tables, the login role does.
@@ -82,6 +83,42 @@ pub(super) async fn find(
     }
     close(plain).await;
     Ok(Home { tables, owner: None })
+}
+
+/// Fails if `tables` do not exist, and another lease table is in use: the service may have run its
+/// jobs there. A table that this login may not read is another service's.
+async fn refuse_second_fence(
+    conn: &mut Conn,
+    tables: &Tables,
+    only_schema: Option<&str>,
+) -> Result<(), Error> {
+    const LEASES: &str = "fenced_job_leases";
+    let dialect = conn.dialect();
+    for other in other_lease_tables(conn, tables).await.map_err(|it| failed(dialect, it))? {
+        let (schema, name) = other.rsplit_once('.').unzip();
+        let prefix = name.unwrap_or(&other).trim_end_matches(LEASES);
+        let Ok(others) = Tables::new(dialect, schema, prefix) else { continue };
+        if only_schema.is_some_and(|only| Some(only) != schema) {
+            continue;
+        }
+        match is_used(conn, &others).await {
+            Ok(true) => {}
+            Err(error) if !dialect.is_denied(&error) => return Err(failed(dialect, error)),
+            Ok(false) | Err(_) => continue,
+        }
+        let own = dialect.relations(conn, tables).await.map_err(|it| failed(dialect, it))?;
+        if own.iter().any(|name| name == LEASES) {
+            break;
+        }
+        let message = format!(
+            "the lease table {other} is in use, and new tables at {} would repeat its finished \
+             work. Restore the schema and table prefix, or move the rows as in fence's \
+             `migrations/moving.md`. For a separate fence, create the tables with `fence migrate`",
+            tables.leases()
+        );
+        return Err(Error::new(ErrorKind::Config, message));
+    }
+    Ok(())
 }
 
 /// The current schema, unless a new table there would hide one later on the search path.

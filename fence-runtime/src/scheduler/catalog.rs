@@ -18,8 +18,9 @@ use crate::{
     base::{
         error::{Error, ErrorKind},
         model::lease::LeaseName,
+        order::Order,
     },
-    lease::state::{lease_registry::SeenLeases, name_cache::Pinned},
+    lease::state::{lease_registry::SeenLeases, name_cache::Pinned, shared::FenceState},
     work::plan::{amend::Amendment, memory::Memory, request::RunRequest, rows::WorkKind},
 };
 
@@ -42,6 +43,8 @@ pub(super) struct Catalog<'a> {
 pub(super) struct Item<'a> {
     pub(super) factory: Factory<'a>,
     list: usize,
+    /// Its place in that list.
+    position: usize,
     timing: Timing,
     /// When it was first planned with these settings.
     pub(super) listed_at: Option<NonZeroI64>,
@@ -60,6 +63,10 @@ pub(super) struct Reloaded {
     pub(super) changed: Vec<JobId>,
     /// Jobs that are gone or have become invalid.
     pub(super) left: Vec<JobId>,
+    /// Jobs that a later list has had so far. Each is among the changed ones.
+    pub(super) moved: Vec<JobId>,
+    /// Jobs that are listed twice. A copy may have claimed their lease.
+    pub(super) copied: HashSet<JobId>,
     pub(super) invalid: usize,
     /// More jobs are retired than the list still has, as after a fault in its query.
     pub(super) has_lost_most: bool,
@@ -102,8 +109,18 @@ impl<'a> Catalog<'a> {
         let listed = jobs.len();
         let mut reloaded = Reloaded::default();
         let mut invalid = Vec::new();
-        for job in jobs {
-            match job.and_then(|job| self.add(list, job, seen)) {
+        for (position, job) in jobs.into_iter().enumerate() {
+            if let Ok(Listed { id, .. }) = &job
+                && let Some(item) = self.items.get(id)
+                && (item.list != list || item.is_reloaded)
+            {
+                reloaded.copied.insert(id.clone());
+                if item.list > list {
+                    self.items.remove(id);
+                    reloaded.moved.push(id.clone());
+                }
+            }
+            match job.and_then(|job| self.add(list, position, job, seen)) {
                 Ok(changed) => reloaded.changed.extend(changed),
                 Err(error) => invalid.push(error),
             }
@@ -132,6 +149,7 @@ impl<'a> Catalog<'a> {
     fn add(
         &mut self,
         list: usize,
+        position: usize,
         Listed { id, timing, factory }: Listed<'a>,
         seen: &SeenLeases,
     ) -> Result<Option<JobId>, Invalid> {
@@ -139,6 +157,7 @@ impl<'a> Catalog<'a> {
             let item = Item {
                 factory,
                 list,
+                position,
                 timing,
                 listed_at: None,
                 is_reloaded: true,
@@ -147,7 +166,7 @@ impl<'a> Catalog<'a> {
                 _pinned: seen.pin(&id.lease),
             };
             if id.has_schedule_row() {
-                seen.note_job(&id.lease, &id.name);
+                seen.note_job(&id.lease, &id.name, list);
             } else {
                 self.once_names.insert(id.name.clone());
             }
@@ -159,12 +178,39 @@ impl<'a> Catalog<'a> {
             return Err(listed_twice(&id));
         }
         item.factory = factory;
+        item.position = position;
         item.is_reloaded = true;
         if std::mem::replace(&mut item.timing, timing).hash == item.timing.hash {
             return Ok(None);
         }
         item.listed_at = None;
         Ok(Some(id))
+    }
+
+    /// Lets new and edited jobs claim their leases. If two jobs of a lease clash, all claim it
+    /// again in the order in which they were added. Returns those that fail then.
+    pub(super) fn claim(
+        &self,
+        changed: &[JobId],
+        copied: &HashSet<JobId>,
+        shared: &FenceState,
+    ) -> Vec<JobId> {
+        let fails = |id: &&JobId| !self.items[*id].factory.claim(shared);
+        let contested: HashSet<_> = changed.iter().filter(fails).map(|id| &id.lease).collect();
+        if contested.is_empty() {
+            return Vec::new();
+        }
+        let mut rivals =
+            Vec::from_iter(self.items.keys().filter(|id| contested.contains(&id.lease)));
+        rivals.order_by_key(|id| (&id.lease, self.items[*id].list, self.items[*id].position));
+        let mut failed = Vec::new();
+        // A job without a rival here has clashed with one elsewhere, which keeps its claims.
+        let has_rival = |jobs: &&[&JobId]| jobs.len() > 1 || copied.contains(jobs[0]);
+        for jobs in rivals.chunk_by(|a, b| a.lease == b.lease).filter(has_rival) {
+            shared.seen.forget_claims(&jobs[0].lease);
+            failed.extend(jobs.iter().copied().filter(fails).cloned());
+        }
+        failed
     }
 
     /// Rejects the invalid jobs, and retires the other missing ones. Returns how many it retires.

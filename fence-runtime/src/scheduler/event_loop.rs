@@ -146,6 +146,7 @@ impl<'a> EventLoop<'a> {
 
     async fn serve(mut self) {
         prune::background::start(&self.shared);
+        self.load_earlier_lists().await;
         while !self.shared.is_closing() {
             let next_reload = self.reload_due_lists();
             let next_timer = self.tick();

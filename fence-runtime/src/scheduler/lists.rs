@@ -16,6 +16,8 @@ use crate::{base::limits::jittered, lease::state::shared::Advice};
 
 /// The longest delay after a list has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long a scheduler that starts waits for a slow list, before it runs the jobs of the others.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct UserList<'a> {
     pub(super) index: usize,
@@ -32,6 +34,20 @@ impl<'a> UserList<'a> {
 }
 
 impl<'a> EventLoop<'a> {
+    /// Of two jobs that clash, the one in the earlier list runs, however fast each list loads. So
+    /// this waits until only the last list can still be loading.
+    pub(super) async fn load_earlier_lists(&mut self) {
+        let last = self.lists.len().saturating_sub(1);
+        let deadline = Instant::now() + START_TIMEOUT;
+        self.reload_due_lists();
+        while self.lists.iter().filter(|list| list.index < last).count() < last
+            && Instant::now() < deadline
+            && !self.shared.is_closing()
+        {
+            self.await_responses(Some(deadline)).await;
+        }
+    }
+
     /// Returns when the next list is due.
     pub(super) fn reload_due_lists(&mut self) -> Option<Instant> {
         let now = Instant::now();
@@ -78,14 +94,22 @@ impl<'a> EventLoop<'a> {
     }
 
     fn replace_jobs(&mut self, list: usize, jobs: List<'a>) {
-        let Reloaded { changed, left, invalid, has_lost_most } =
+        let Reloaded { changed, mut left, moved, copied, invalid, has_lost_most } =
             self.catalog.reload(list, jobs, &self.shared.seen);
         if has_lost_most {
             self.shared.telemetry.scheduler_failed();
         }
         self.report_done_items(list);
         self.reporting.count(|counts| counts.rejected += invalid as u64);
+        let outranked = self.catalog.claim(&changed, &copied, &self.shared);
+        if !moved.is_empty() {
+            // A later list reports its copy of the job when it loads again.
+            let later = self.lists.iter_mut().filter(|it| it.index > list);
+            later.for_each(|it| it.next_load = Instant::now());
+            left.extend(moved);
+        }
         self.notify(Event::Listed { list, changed, left });
+        self.notify(Event::Changed(outranked));
         if self.core.is_online() {
             self.amend();
             self.check_for_lost_work();

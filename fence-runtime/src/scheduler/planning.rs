@@ -173,7 +173,7 @@ impl<'a> EventLoop<'a> {
             self.report_earlier_holder(key, &snapshot);
         }
         if !matches!(outcome, Outcome::Start | Outcome::TakeOver) {
-            self.note_idle_plan(key, plan.step, snapshot.now);
+            self.note_idle_plan(key, job, plan.step, &snapshot);
             return outcome;
         }
         let batched = self.for_batch(job, (snapshot, plan));
@@ -193,15 +193,14 @@ impl<'a> EventLoop<'a> {
         Some((job.attempt(*start, plan.changes, &snapshot), lease.clone()))
     }
 
-    /// `read_at` is the database's clock as the plan has read it.
-    fn note_idle_plan(&mut self, key: &Key, step: Step, read_at: i64) {
+    fn note_idle_plan(&mut self, key: &Key, job: &JobSpec, step: Step, snapshot: &Snapshot) {
         let id = key.job();
         let lease = &id.lease;
         match step {
             Step::Wait { until, .. } | Step::Paused { name: Some(_), until } => {
                 // If the estimate stayed ahead, the key would be planned in a tight loop.
                 if until.is_some_and(|until| until <= self.clock.now().database) {
-                    self.set_clock(read_at, Instant::now());
+                    self.set_clock(snapshot.now, Instant::now());
                 }
                 if key.request().is_none() {
                     self.catalog.clear_reports(&id);
@@ -216,8 +215,11 @@ impl<'a> EventLoop<'a> {
             }
             Step::Fail(error) => self.report_rejection(key, &error.of_lease(lease)),
             Step::NameInUse(error) => {
-                let shown = JobId::of_schedule(lease, &format!("{} (former name)", id.name));
-                let rejection = Amendment::Reject { error: error.to_string(), is_required: false };
+                // The row of a bound name belongs to the other job, so it cannot show the error.
+                let note = if snapshot.is_bound() { " (former name)" } else { "" };
+                let shown = JobId::of_schedule(lease, &format!("{}{note}", id.name));
+                let is_required = job.policy.required && !snapshot.is_bound();
+                let rejection = Amendment::Reject { error: error.to_string(), is_required };
                 self.catalog.amendments.insert(shown, rejection);
                 self.report_rejection(key, &error.of_lease(lease));
             }

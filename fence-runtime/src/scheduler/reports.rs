@@ -99,8 +99,8 @@ impl EventLoop<'_> {
             let id = key.job();
             warn!(
                 target: TARGET, lease = %id.lease, job = &*id.name,
-                "not started until all lists have loaded: the job has the schedule of another \
-                 name, which may be in one of them. If it was renamed, set `renamed_from`"
+                "not started until all lists have loaded: its lease has a job with another name, \
+                 which may be in one of them. If it was renamed, set `renamed_from`"
             );
         }
     }

@@ -17,7 +17,7 @@ use crate::{
     },
     lease::{
         fenced_pool,
-        state::{name_cache::Pinned, shared::FenceState},
+        state::{job_names::Neighbour, name_cache::Pinned, shared::FenceState},
     },
     work::plan::{
         DueWork, Plan, Start, Step,
@@ -47,7 +47,7 @@ pub(crate) struct JobSpec {
     pub(crate) reporting: Reporting,
     pub(crate) telemetry: Telemetry,
     pub(crate) scheduling: Scheduling,
-    neighbours: Vec<Arc<str>>,
+    neighbours: Vec<Neighbour>,
     history: Option<Duration>,
     _pinned: Arc<Pinned>,
 }
@@ -85,7 +85,9 @@ impl JobSpec {
         }
         let mut policy = work.policy(path).map_err(|error| error.of_lease(&name))?;
         policy.has_unique_name |= caller == Caller::Scheduler;
-        shared.seen.check_schedule(&name, &policy, path)?;
+        // A scheduler can have the `once` items of two jobs with one name at the same time.
+        let may_be_edit = caller != Caller::Scheduler || !work.is_once();
+        shared.seen.check_schedule(&name, &policy, path, may_be_edit)?;
         let work = work.query(shared.done_kept).map_err(|error| error.of_lease(&name))?;
         let history = shared.history;
         Ok(Self {

@@ -167,14 +167,6 @@ pub(super) fn log_changes(
         }
     }
     let job = &**job;
-    if let Some(other) = &changes.possible_former_name {
-        warn!(
-            target: TARGET, %lease, job, other,
-            "registered a new job on a lease that has a required job which this process lacks. If \
-             it was renamed, their periods can overlap: add `renamed_from` before the new \
-             name's first period, or else run `fence retire` for the old name"
-        );
-    }
     if let Some(other) = &changes.undeclared_name {
         warn!(
             target: TARGET, %lease, job, other,

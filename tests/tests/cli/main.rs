@@ -27,6 +27,7 @@ mod raise_floor;
 mod raise_floor_races;
 mod reading;
 mod scale;
+mod second_fence;
 mod setup;
 mod slow_reports;
 mod support;

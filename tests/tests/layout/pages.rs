@@ -44,6 +44,7 @@ fn the_page_of_a_builder_names_each_setting() {
         let page = read(&root().join(format!("fence-runtime/docs/api/{builder}.md")));
         let source = read(&root().join("fence-runtime/src").join(file));
         let source = source.replace("pub const fn ", "pub fn ");
+        let source = source.replace("#[doc(hidden)]\n    pub fn ", "fn ");
         let signatures = source.split("pub fn ").skip(1).filter_map(|it| it.split('{').next());
         let setters = signatures.filter(|it| it.contains("self") && it.contains("-> Self"));
         let names = Vec::from_iter(setters.filter_map(|it| it.split(['(', '<']).next()));

@@ -12,6 +12,7 @@ mod actions;
 mod ages;
 mod backlog;
 mod checker;
+mod clashes;
 mod clock;
 mod clock_ahead;
 mod conflicts;

@@ -21,7 +21,6 @@ use crate::{
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     a_run_on_time_reads_nothing,
-    a_job_that_has_become_required_is_remembered_so,
     what_others_have_changed_counts,
     the_clock_of_the_database_decides,
     the_pause_of_a_new_name_counts,
@@ -62,21 +61,9 @@ async fn after<D: Settable>(
     service.billed()
 }
 
-/// As the macro makes it, so that the first run has nothing to store about reading its period.
+/// As the macro makes it.
 fn optional() -> fence_runtime::Work {
     daily().reads_period().required(false)
-}
-
-async fn a_job_that_has_become_required_is_remembered_so<D: Settable>(db: D) {
-    let service = Service::new(db).await;
-    let mut replica = replica(&service, || service.job(LEASE, daily()));
-    for time in [Duration::ZERO, HOUR * 2, DAY] {
-        after(time, &service, &mut replica).await;
-    }
-    service.db.sql("DELETE FROM fenced_job_names").await;
-    assert_eq!(after(DAY, &service, &mut replica).await, ["03-21 02:00..03-22 02:00"]);
-    assert_eq!(service.db.int("SELECT count(*) FROM fenced_job_names").await, 0);
-    assert_eq!(service.db.int("SELECT required FROM fenced_job_schedules").await, 1);
 }
 
 async fn a_run_on_time_reads_nothing<D: Settable>(db: D) {
@@ -219,8 +206,8 @@ async fn the_pause_of_a_new_name_counts<D: Settable>(db: D) {
     let (calls, thawed) = (AtomicU32::new(0), Mutex::new(thawed));
     let (shared, has_bound) = (service.clone(), is_bound.clone());
     let renamed = move || {
-        // It is made for its list, for the plan that binds the name, and for the next plan.
-        if calls.fetch_add(1, SeqCst) == 2 {
+        // It is made twice for its list, for the plan that binds the name, and for the next plan.
+        if calls.fetch_add(1, SeqCst) == 3 {
             has_bound.notify_one();
             _ = block_in_place(|| thawed.lock().unwrap().recv());
         }

@@ -6,11 +6,13 @@
 //! | [`periods`] | periods tile across renames, edits and rollbacks |
 //! | [`open_work`] | attempts, steps, dismissals and pauses stay |
 //! | [`absences`] | a tenant is away or retired during the rename |
+//! | [`undeclared`] | a new job may be a renamed one, and does not say so |
 
 mod absences;
 mod binding;
 mod open_work;
 mod periods;
+mod undeclared;
 
 use fence_runtime::Work;
 use fence_tests::parked::HOUR;

@@ -285,6 +285,7 @@ impl Work {
         let has_unique_name = schedule.is_some() || has_options;
         Ok(Policy {
             job,
+            has_name_option: self.name.is_some(),
             renamed_from,
             schedule,
             catch_up,
@@ -404,6 +405,7 @@ fn default_name(path: &str) -> Arc<str> {
 pub(crate) struct Policy {
     /// The option `name`, or the last segment of the job's path.
     pub(crate) job: Arc<str>,
+    pub(crate) has_name_option: bool,
     pub(crate) renamed_from: Vec<Arc<str>>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) catch_up: u32,

@@ -60,6 +60,7 @@ impl Thresholds {
 #[derive(Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) migrate: bool,
+    pub(crate) second_fence: bool,
     pub(crate) protect: Option<Protect>,
     pub(crate) unprotect: Option<Protect>,
 }
@@ -200,6 +201,9 @@ impl<'a> Database<'a> {
         }
         if setup.migrate {
             builder = builder.migrate();
+        }
+        if setup.second_fence {
+            builder = builder.second_fence();
         }
         builder = setup.protect.into_iter().fold(builder, FenceBuilder::protect);
         setup.unprotect.into_iter().fold(builder, FenceBuilder::unprotect)

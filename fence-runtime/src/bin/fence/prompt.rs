@@ -16,9 +16,16 @@ use crate::{
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) async fn confirm(effect: &str) -> Result<()> {
+    confirm_or(effect, "add --yes").await
+}
+
+/// `alternative` is the advice for a script.
+pub(crate) async fn confirm_or(effect: &str, alternative: &str) -> Result<()> {
     log(effect);
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        let message = "nothing was changed, because there is no terminal to confirm on: add --yes";
+        let message = format!(
+            "nothing was changed, because there is no terminal to confirm on: {alternative}"
+        );
         return Err(Exit::NotConfirmed.because(message));
     }
     let _ = write!(io::stderr(), "Continue? [y/N] ");

@@ -25,7 +25,7 @@ use crate::{
         run_state::loss::Loss,
         state::{
             active_run::Run,
-            job_names::JobNames,
+            job_names::{JobNames, Neighbour},
             name_cache::{NameCache, Pinned},
             own_holder::{OwnHolder, StillHeld},
         },
@@ -169,28 +169,38 @@ impl SeenLeases {
 
     /// Rejects a cron job that has a key in common with another one on its lease.
     ///
-    /// A new path under a known job name is a schedule edit, unless an earlier path returns. Then
-    /// two jobs share the name: an error.
+    /// A new path under a known job name is a schedule edit if it `may_be_edit`, unless an earlier
+    /// path returns. Otherwise two jobs share the name: an error.
     pub(crate) fn check_schedule(
         &self,
         name: &LeaseName,
         policy: &Policy,
         path: &'static str,
+        may_be_edit: bool,
     ) -> Result<(), Error> {
         if !policy.has_unique_name {
             return Ok(());
         }
-        let checked = self.leases().entry(name).jobs.check(policy, path);
+        let checked = self.leases().entry(name).jobs.check(policy, path, may_be_edit);
         checked.map_err(|message| Error::new(ErrorKind::Config, message).of_lease(name))
     }
 
     /// Makes a job a neighbour of the lease's others before any of them is planned.
-    pub(crate) fn note_job(&self, lease: &LeaseName, job: &Arc<str>) {
-        self.leases().entry(lease).jobs.note(job);
+    pub(crate) fn note_job(&self, lease: &LeaseName, job: &Arc<str>, list: usize) {
+        self.leases().entry(lease).jobs.note(job, list);
     }
 
-    /// The names of the other jobs that this process has had on the lease.
-    pub(crate) fn neighbours(&self, lease: &LeaseName, job: &str) -> Vec<Arc<str>> {
+    /// Frees the lease's type, work keys, names and times for the jobs that are checked next.
+    pub(crate) fn forget_claims(&self, lease: &LeaseName) {
+        let mut leases = self.leases();
+        let seen = leases.entry(lease);
+        seen.lease_type = None;
+        seen.key_rules.clear();
+        seen.jobs.forget_definitions();
+    }
+
+    /// The other jobs that this process has had on the lease.
+    pub(crate) fn neighbours(&self, lease: &LeaseName, job: &str) -> Vec<Neighbour> {
         self.leases().get(lease).map(|seen| seen.jobs.others(job)).unwrap_or_default()
     }
 

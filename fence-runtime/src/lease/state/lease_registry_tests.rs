@@ -29,7 +29,8 @@ fn only_idle_computed_names_are_evicted() {
 fn checker() -> impl Fn(&'static str, Work) -> Result<(), String> {
     let (seen, lease) = (SeenLeases::default(), LeaseName::new("shared").unwrap());
     move |path, work| {
-        seen.check_schedule(&lease, &work.policy(path).unwrap(), path).map_err(|e| e.to_string())
+        seen.check_schedule(&lease, &work.policy(path).unwrap(), path, true)
+            .map_err(|e| e.to_string())
     }
 }
 

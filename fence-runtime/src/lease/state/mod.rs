@@ -3,7 +3,7 @@
 pub(crate) mod active_run;
 #[cfg(feature = "testing")]
 pub(crate) mod injector;
-mod job_names;
+pub(crate) mod job_names;
 pub(crate) mod lease_query;
 pub(crate) mod lease_registry;
 #[cfg(test)]

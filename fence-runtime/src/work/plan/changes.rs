@@ -26,8 +26,6 @@ pub(crate) struct Changes {
     pub(crate) skips: Vec<Skip>,
     /// The schedule has given up a period since its last success. It only affects the log.
     pub(crate) follows_failure: bool,
-    /// A required job of the lease that a new job may be a new name of. It is only logged.
-    pub(crate) possible_former_name: Option<String>,
     /// The name that the job's row had with another schedule, unless `renamed_from` has that name.
     /// It is only logged.
     pub(crate) undeclared_name: Option<String>,
@@ -140,7 +138,6 @@ impl Changes {
             work: Vec::new(),
             skips: Vec::new(),
             follows_failure: false,
-            possible_former_name: None,
             undeclared_name: None,
             late_former_name: None,
             sightings: Vec::new(),

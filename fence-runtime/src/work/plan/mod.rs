@@ -77,7 +77,7 @@ pub(crate) enum Step {
     Again,
     /// The job cannot run.
     Fail(Error),
-    /// The same, and its schedule row belongs to another job, so that row cannot show the error.
+    /// The same, because its name is, or may be, a name of another job.
     NameInUse(Error),
 }
 

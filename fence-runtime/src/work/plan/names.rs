@@ -3,12 +3,16 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
+    Step,
     changes::{Changes, ScheduleChange},
     rows::{JobState, NameRow, ScheduleRow},
     rules::Rules,
     snapshot::{Details, Snapshot},
 };
-use crate::base::model::schedule::Schedule;
+use crate::base::{
+    error::{Error, ErrorKind},
+    model::schedule::Schedule,
+};
 
 pub(super) enum Binding {
     /// The name is bound to this row, or the changes bind it and register the row.
@@ -16,8 +20,10 @@ pub(super) enum Binding {
     /// The changes bind the name to the row of another name.
     Joined,
     NeedsDetails,
-    /// The row with the job's schedule may belong to a job in a list that has not loaded.
+    /// Another row of the lease may belong to a job in a list that has not loaded.
     AwaitsLists,
+    /// The job is new, and may be the required job with this name, which the process lacks.
+    MayBeRenamed(String),
 }
 
 impl Snapshot {
@@ -51,10 +57,17 @@ impl Details {
         self.names.iter().any(|it| it.schedule_id == row.schedule_id && it.job == name)
     }
 
-    /// The lease's other rows. A name is never bound to another job of its own process.
+    /// The lease's other rows. A name is never bound to another job of its own process, or to the
+    /// former name of one. If both jobs declare that name, the one that was added first gets it.
     fn joinable(&self, rules: Rules<'_>, own: &ScheduleRow) -> Vec<&ScheduleRow> {
         let is_neighbour = |row: &ScheduleRow| {
-            rules.is_neighbour(&row.job) || rules.neighbours.iter().any(|it| self.has_name(row, it))
+            let declares = |names: &[Arc<str>]| names.iter().any(|it| self.has_name(row, it));
+            let is_own_former_name = declares(&rules.policy.renamed_from);
+            rules.is_neighbour(&row.job)
+                || rules.neighbours.iter().any(|it| {
+                    self.has_name(row, &it.name)
+                        || (declares(&it.renamed_from) && (it.is_earlier || !is_own_former_name))
+                })
         };
         let others = self.jobs.iter().filter(|row| row.schedule_id != own.schedule_id);
         others.filter(|row| !is_neighbour(row)).collect()
@@ -111,9 +124,26 @@ pub(super) fn bind(
         changes.schedule = Some(ScheduleChange::of_row(joined.clone(), row));
         return Binding::Joined;
     }
-    let lacking = others.iter().find(|row| row.required && row.schedule.is_some());
-    changes.possible_former_name = lacking.map(|row| row.job.clone());
-    Binding::Own(own.into())
+    // A neighbour with the same schedule continues such a row.
+    let schedules = rules.neighbours.iter().filter_map(|it| it.schedule.as_ref());
+    let is_continued = |row: &ScheduleRow| schedules.clone().any(|it| has_keys_of(row, it.text()));
+    let lacking =
+        others.iter().find(|row| row.required && row.schedule.is_some() && !is_continued(row));
+    match lacking.filter(|_| !rules.policy.has_name_option) {
+        None => Binding::Own(own.into()),
+        Some(_) if rules.awaits_lists => Binding::AwaitsLists,
+        Some(row) => Binding::MayBeRenamed(row.job.clone()),
+    }
+}
+
+/// Rejects a new job that may be `other` under a new name.
+pub(super) fn undeclared(job: &str, other: &str) -> Step {
+    let message = format!(
+        "the job `{job}` is new on a lease whose required job `{other}` this process lacks, so it \
+         could repeat that job's periods. Add `renamed_from = {other:?}` if it replaces that job, \
+         or `name = {job:?}` if it is another one"
+    );
+    Step::NameInUse(Error::new(ErrorKind::Config, message))
 }
 
 /// Applies the names that `renamed_from` has gained since the job's name was bound to `own`.

@@ -7,7 +7,10 @@ use super::{
     rows::{WorkKind, WorkRow, WorkState},
     snapshot::Snapshot,
 };
-use crate::base::model::{micros::micros, status_names::UnfinishedCause, work::Policy};
+use crate::{
+    base::model::{micros::micros, status_names::UnfinishedCause, work::Policy},
+    lease::state::job_names::Neighbour,
+};
 
 /// How often a request is tried, unless the job has `max_attempts`.
 const REQUEST_ATTEMPTS: i64 = 3;
@@ -38,7 +41,7 @@ pub(crate) struct Rules<'a> {
     pub(crate) listed_at: Option<i64>,
     pub(crate) pass: Option<&'a InPass>,
     /// The other jobs that this process has on the lease.
-    pub(crate) neighbours: &'a [Arc<str>],
+    pub(crate) neighbours: &'a [Neighbour],
     /// A list of the job's scheduler has not loaded yet, so a neighbour may be missing.
     pub(crate) awaits_lists: bool,
     /// The job's scheduler has planned it with these settings before.
@@ -56,7 +59,7 @@ impl Rules<'_> {
     }
 
     pub(super) fn is_neighbour(&self, job: &str) -> bool {
-        self.neighbours.iter().any(|it| **it == *job)
+        self.neighbours.iter().any(|it| *it.name == *job)
     }
 
     /// Whether this is the job's name, or one in its `renamed_from`.

@@ -8,7 +8,7 @@ use super::{
     conflict::{SHARED_KEY, sightings},
     damage::stop_if_damaged,
     delay::DuePeriods,
-    names::{Binding, bind, has_keys_of},
+    names::{Binding, bind, has_keys_of, undeclared},
     phase::{Delay, Phase},
     rows::{JobState, NEW, ScheduleRow, WorkKind, WorkRow, WorkState, is_time},
     rules::{Caller, Rules},
@@ -114,6 +114,9 @@ pub(super) fn open<'a>(
         Binding::Joined => return Err(Plan { step: Step::Again, changes }.into()),
         Binding::NeedsDetails => return Err(Box::new(Step::ReadDetails.into())),
         Binding::AwaitsLists => return Err(Box::new(Step::AwaitLists.into())),
+        Binding::MayBeRenamed(other) => {
+            return Err(Box::new(undeclared(&policy.job, &other).into()));
+        }
     };
     if rules.is_neighbour(&row.job) {
         let message = format!(

@@ -99,7 +99,7 @@ async fn fences_tables_must_be_plain() {
     }
 
     citus.sql("CREATE SCHEMA tenant; SELECT citus_schema_distribute('tenant')").await;
-    rejected(citus.builder().schema("tenant").migrate(), "choose another").await;
+    rejected(citus.builder().schema("tenant").second_fence().migrate(), "choose another").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -249,7 +249,7 @@ async fn a_fence_in_another_schema_keeps_working<D: TestDb>(db: D) {
     own_schema(&db).await;
     db.sql("CREATE TABLE other (id int)").await;
     for (removed, kept) in [(&home, &jobs), (&jobs, &home)] {
-        let builder = |schema: &str| db.builder(db.pool().clone()).schema(schema);
+        let builder = |schema: &str| db.builder(db.pool().clone()).schema(schema).second_fence();
         let second = builder(kept).protect(protection("other")).build().await.unwrap();
         let before = objects(&db).await;
         builder(removed).protect(protection("ledger")).build().await.unwrap();

@@ -56,7 +56,7 @@ async fn old_tables<D: TestDb>(db: &D, schema: &str) -> Fence<D::Db> {
 async fn each_hooked_pool_has_its_own_leases(db: PostgresDb) {
     db.sql("CREATE SCHEMA a; CREATE SCHEMA b").await;
     for expected in [Some(1), None] {
-        for schema in ["a", "public", "b"] {
+        for schema in ["public", "a", "b"] {
             let fence = hooked(&db, &format!("SET search_path = {schema}")).await.unwrap();
             assert_eq!(bill(&fence).await, expected, "{schema}");
         }
@@ -116,9 +116,7 @@ async fn existing_tables_stay_in_use_despite_the_hook(db: PostgresDb) {
     db.sql("CREATE SCHEMA bare; CREATE SCHEMA by_hand").await;
     bill(&old_tables(&db, "public").await).await;
     old_tables(&db, "by_hand").await;
-    let named = Fence::builder(db.pool().clone()).schema("migrated").migrate();
-    let (built, log) = logged(named.build()).await;
-    assert!(built.is_ok() && log.contains("creating a separate lease table"), "{log}");
+    db.builder(db.pool().clone()).schema("migrated").second_fence().build().await.unwrap();
     for path in ["bare", "bare, public", "by_hand", "migrated", "missing"] {
         let (fence, log) = logged(hooked(&db, &format!("SET search_path = {path}"))).await;
         assert_eq!(bill(&fence.unwrap()).await, None, "{path}");

@@ -86,7 +86,8 @@ async fn it_works_without_named_statements_and_on_one_server_connection(db: Post
         db.sql(RUNS).await;
         // The second one finds the tables and triggers.
         for token in [1, 2] {
-            let builder = through(options.clone()).table_prefix(format!("n{n}_")).receipts();
+            let builder =
+                through(options.clone()).table_prefix(format!("n{n}_")).second_fence().receipts();
             let protected = Protect::table("runs").lease(LEASE);
             let fence = builder.history(HOUR).protect(protected).build().await.unwrap();
             let claim = job(LEASE, |ctx| {

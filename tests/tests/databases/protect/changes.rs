@@ -72,7 +72,7 @@ async fn a_second_lease_for_the_same_write_is_rejected<D: TestDb>(db: D) {
     ] {
         db.sql(INVOICES).await;
         let fence = protect(&db, first).await;
-        let second = verifying(&db, second).table_prefix(prefix).migrate();
+        let second = verifying(&db, second).table_prefix(prefix).second_fence().migrate();
         assert_build_fails(second, "another lease").await;
         fenced::<D>(&fence, ONE, PAY).await.unwrap();
         db.sql("DROP TABLE invoices").await;

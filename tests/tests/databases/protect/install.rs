@@ -163,7 +163,8 @@ async fn a_table_in_another_schema_is_protected<D: TestDb>(db: D) {
     assert_rejected(db.try_sql(there(PAY)).await);
     fenced::<D>(&fence, ONE, &there(PAY)).await.unwrap();
 
-    let other = verifying(&db, invoices()).schema(&schema).migrate().build().await.unwrap();
+    let other =
+        verifying(&db, invoices()).schema(&schema).second_fence().migrate().build().await.unwrap();
     fenced::<D>(&other, ONE, PAY).await.unwrap();
     assert_rejected(fenced::<D>(&other, ONE, &there(PAY)).await);
     if D::NAME == "mysql" {

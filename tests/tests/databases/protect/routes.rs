@@ -127,7 +127,7 @@ async fn savepoints_keep_the_lease_and_no_ending_leaks_it<D: TestDb>(db: D) {
 async fn another_fence_with_the_same_lease_name_is_rejected<D: TestDb>(db: D) {
     db.sql(INVOICES).await;
     fenced::<D>(&protect(&db, invoices()).await, ONE, PAY).await.unwrap();
-    let other = || db.builder(db.pool().clone()).table_prefix("other_");
+    let other = || db.builder(db.pool().clone()).table_prefix("other_").second_fence();
     assert_rejected(fenced::<D>(&other().build().await.unwrap(), ONE, PAY).await);
     assert_build_fails(other().protect(invoices()), "different trigger").await;
 }

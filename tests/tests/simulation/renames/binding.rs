@@ -16,7 +16,7 @@ use crate::{
 conformance! { on postgres, sqlite, mysql, mariadb:
     the_same_schedule_binds_a_new_name,
     renamed_from_binds_a_name_with_another_schedule,
-    without_renamed_from_it_is_a_new_job_with_one_warning,
+    with_name_instead_of_renamed_from_it_is_a_new_job,
     renamed_from_goes_before_the_same_schedule,
     another_lease_shows_which_names_are_one_job,
     an_undeclared_name_with_another_schedule_is_logged,
@@ -68,14 +68,14 @@ async fn renamed_from_binds_a_name_with_another_schedule<D: Settable>(db: D) {
     assert_eq!((service.names().await, warnings()), (vec!["charge".to_owned()], 0));
 }
 
-async fn without_renamed_from_it_is_a_new_job_with_one_warning<D: Settable>(db: D) {
+async fn with_name_instead_of_renamed_from_it_is_a_new_job<D: Settable>(db: D) {
     let mut service = billed_once(db).await;
     for hours in [0, 13] {
         deploy(&mut service, hours, at("charge", 15)).await;
     }
     assert_eq!(service.billed(), ["03-19 15:00..03-20 15:00"]);
     assert_eq!(service.names().await, ["bill", "charge"]);
-    assert_eq!(warnings(), 1);
+    assert_eq!(warnings(), 0);
 }
 
 async fn renamed_from_goes_before_the_same_schedule<D: Settable>(db: D) {

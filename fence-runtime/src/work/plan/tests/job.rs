@@ -1,6 +1,6 @@
 //! Builds the history of a job on one lease, and describes what the planner does next.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use super::{
     policy,
@@ -14,6 +14,7 @@ use crate::{
         status_names::{RequestKind, UnfinishedCause},
         work::Work,
     },
+    lease::state::job_names::Neighbour,
     work::plan::{
         Idle, Plan, Step,
         amend::{Amendment, amend},
@@ -85,7 +86,7 @@ pub(super) struct Job {
     work: Work,
     caller: Caller,
     deployed_at: i64,
-    neighbours: Vec<Arc<str>>,
+    neighbours: Vec<Neighbour>,
     awaits_lists: bool,
     stored: Stored,
 }
@@ -112,7 +113,7 @@ impl Job {
 
     /// The process has another job on the lease.
     pub(super) fn beside(self, name: &str) -> Self {
-        Self { neighbours: vec![name.into()], ..self }
+        Self { neighbours: vec![Neighbour { name: name.into(), ..Neighbour::default() }], ..self }
     }
 
     pub(super) fn while_lists_load(self) -> Self {

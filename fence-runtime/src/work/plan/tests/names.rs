@@ -47,7 +47,17 @@ fn another_schedule_needs_renamed_from() {
             "runs Mon..Mon 15:00, waits until Tue 15:00",
         ),
         case(
-            "without it, a new job overlaps the old one",
+            "without it or `name`, the job is rejected",
+            healthy(required().name("charge")).deploy(daily_at(15)),
+            "is rejected",
+        ),
+        case(
+            "unless the old job may be in a list that has not loaded",
+            healthy(required().name("charge")).deploy(daily_at(15)).while_lists_load(),
+            "waits for the lists",
+        ),
+        case(
+            "with `name`, it is a new job, which overlaps the old one",
             deployed(undeclared()).at("Mon 15:00"),
             "runs Sun 15:00..Mon 15:00, waits until Tue 15:00",
         ),

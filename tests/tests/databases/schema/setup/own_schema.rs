@@ -26,7 +26,7 @@ async fn an_existing_schema_needs_no_privilege_outside_it<D: TestDb>(db: D) {
     for step in migrate::steps::<D::Db>(Some(&schema), "printed_").unwrap() {
         D::run(&mut pool.acquire().await.unwrap(), &step.sql).await.unwrap();
     }
-    for builder in [builder().table_prefix("printed_"), builder().migrate()] {
+    for builder in [builder().table_prefix("printed_"), builder().second_fence().migrate()] {
         let fence = builder.build().await.unwrap();
         works(&fence, "in its own schema").await;
         fence.shutdown(std::time::Duration::ZERO).await;

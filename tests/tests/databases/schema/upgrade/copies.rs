@@ -52,7 +52,7 @@ async fn a_renamed_schema_is_rejected_and_repaired(db: PostgresDb) {
 /// The migration files, applied as they are. The records match, so only the routines show it.
 async fn bare_table_names_must_resolve_to_the_same_schema(db: PostgresDb) {
     load(&db, 2).await;
-    let other = || builder(&db).schema("b");
+    let other = || builder(&db).schema("b").second_fence();
     other().migrate().build().await.unwrap();
     let bare = migrate::steps::<Postgres>(None, "").unwrap().remove(0).sql;
     db.sql(format!("SET search_path = b; {bare} RESET search_path")).await;
@@ -72,7 +72,7 @@ async fn the_manual_moves_a_service_to_another_schema<D: TestDb>(db: D) {
     load(&db, 2).await;
     let old = schema(&db).await.unwrap();
     let new = format!("{old}_new");
-    let fence = builder(&db).schema(&new).migrate().build().await.unwrap();
+    let fence = builder(&db).schema(&new).second_fence().migrate().build().await.unwrap();
     // Leases that the new tables already have: behind the old ones, not paused, and ahead.
     for lease in ["crashed:ü", "payouts", "billing", "billing"] {
         fence.run(token_of(lease)).await.unwrap();

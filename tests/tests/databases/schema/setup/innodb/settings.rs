@@ -236,7 +236,7 @@ async fn whatever_the_server_has_set(db: InnoDb) {
     }
     db.sql("SET GLOBAL completion_type = 'NO_CHAIN'").await;
     // Tables that are created with all these settings.
-    let fence = builder(&db).table_prefix("late_").migrate().build().await.unwrap();
+    let fence = builder(&db).table_prefix("late_").second_fence().migrate().build().await.unwrap();
     works(&fence, "tables made late").await;
 }
 
@@ -294,7 +294,7 @@ async fn names_of_tables_in_lower_case(db: InnoDb) {
     let fence = builder(&db).migrate().build().await.unwrap();
     works(&fence, "lower case").await;
     db.sql("CREATE DATABASE MyJobs").await;
-    let fence = builder(&db).schema("MyJobs").migrate().build().await.unwrap();
+    let fence = builder(&db).schema("MyJobs").second_fence().migrate().build().await.unwrap();
     works(&fence, "a database with capitals").await;
     let sql = AssertSqlSafe("SELECT count(*) FROM myjobs.fenced_job_leases".to_owned());
     assert_eq!(sqlx::query_scalar::<_, i64>(sql).fetch_one(db.pool()).await.unwrap(), 1);
