@@ -143,9 +143,9 @@ impl HeldLease {
         self.run.read(RunState::is_completed)
     }
 
-    /// With a fenced pool, that follow-up waits for the job's tasks, which need the lease.
-    pub(super) fn needs_renewal(&self) -> bool {
-        self.run.read(|state| !state.is_completed() || !state.is_settled())
+    /// Whether that follow-up or a transaction is still pending.
+    pub(super) fn has_pending_writes(&self) -> bool {
+        !self.run.read(RunState::is_settled)
     }
 
     /// The run's completion has committed, or its COMMIT is pending.

@@ -26,6 +26,9 @@ const LEAST_UNPOLLED_TIMEOUT: Duration = Duration::from_secs(1);
 /// A deadline is near within this time, or a third of the TTL if that is longer. The last third of
 /// a short TTL could pass between two failed renewals.
 const NEAR_DEADLINE: Duration = Duration::from_secs(5);
+/// After a completion, a run with a fenced pool needs its lease for this long at most, to wait for
+/// the job's tasks and end their sessions.
+const RENEWAL_AFTER_COMPLETION: Duration = Duration::from_secs(8);
 
 #[derive(Default)]
 pub(super) struct Roster {
@@ -51,6 +54,8 @@ struct Entry {
     /// The lease is not renewed any more, but it is not released before its job has ended.
     loss: Option<Loss>,
     missing_row: MissingRow,
+    /// When the keeper first saw that the work was completed.
+    completed_at: Option<Instant>,
 }
 
 /// A renewal that finds no row may have reached a server that the database has moved away from.
@@ -86,6 +91,7 @@ impl Roster {
             reported_silence: None,
             loss: None,
             missing_row: MissingRow::NotSeen,
+            completed_at: None,
         };
         self.entries.insert(owner, entry);
     }
@@ -140,7 +146,7 @@ impl Roster {
         let mut batch = Vec::new();
         while batch.len() < most
             && let Some(&(at, owner)) = self.due.first()
-            && let Some(entry) = self.entries.get(&owner)
+            && let Some(entry) = self.entries.get_mut(&owner)
             && at <= now + entry.lease.settings.renew / 4
         {
             self.due.pop_first();
@@ -148,7 +154,7 @@ impl Roster {
                 // A refused transaction, or `ctx.check()`, has noticed before the keeper.
                 Some(loss) => self.lose(owner, loss),
                 // Its job has released it, and still runs.
-                None if !entry.lease.needs_renewal() => {}
+                None if !entry.needs_renewal(now) => {}
                 None => batch.push(entry.lease.clone()),
             }
         }
@@ -260,6 +266,16 @@ fn next_look(lease: &HeldLease, now: Instant) -> Instant {
 }
 
 impl Entry {
+    /// The release after a completion cannot run while the job blocks its thread. The lease must
+    /// then expire, because `max_runtime` no longer applies.
+    fn needs_renewal(&mut self, now: Instant) -> bool {
+        if !self.lease.is_released() {
+            return true;
+        }
+        let completed_at = *self.completed_at.get_or_insert(now);
+        self.lease.has_pending_writes() && now < completed_at + RENEWAL_AFTER_COMPLETION
+    }
+
     /// Logs once that a run has not been polled for so long that its job is probably blocked.
     fn report_silence(&mut self, now: Instant) {
         let (lease, since) = (&self.lease, self.lease.last_poll());

@@ -22,7 +22,10 @@ conformance! { on postgres, mysql, mariadb:
 mod logic {
     use super::*;
 
-    conformance! { on postgres: a_dropped_run_still_releases_its_lease }
+    conformance! { on postgres:
+        a_dropped_run_still_releases_its_lease,
+        the_lease_expires_if_the_job_blocks_its_thread,
+    }
 }
 
 /// A run whose job has completed its work, and continues until `end` is dropped.
@@ -174,4 +177,29 @@ async fn a_dropped_run_still_releases_its_lease(db: PostgresDb) {
     fence.released().await;
     let status = row(&fence, LEASE).await;
     assert_eq!((status.remaining, status.outcome.as_deref()), (None, Some("succeeded")));
+}
+
+/// The release needs the job's runtime, which has only the blocked thread.
+async fn the_lease_expires_if_the_job_blocks_its_thread(db: PostgresDb) {
+    let fence = service(&db).await;
+    real_time(&db, TIMEOUT).await;
+    let (completed, has_completed) = oneshot::channel();
+    let (unblock, blocked) = std::sync::mpsc::channel::<()>();
+    let import = fence.job(LEASE, |ctx| {
+        Box::pin(async move {
+            ctx.fenced_pool().await?;
+            ctx.complete(async |_| Ok::<_, Error>(())).await?;
+            _ = completed.send(());
+            _ = blocked.recv();
+            Ok::<_, Error>(())
+        })
+    });
+    let run = fence.run(import.fenced_pool().ttl(TIMEOUT).work(Work::once("import")));
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let run = tokio::task::spawn_blocking(move || runtime().block_on(run));
+    has_completed.await.unwrap();
+    assert_eq!(free_soon(&db.fence_as("b").await, LEASE).await, 2);
+    drop(unblock);
+    run.await.unwrap().unwrap();
+    assert!(is_done(&db).await);
 }
