@@ -52,6 +52,7 @@ fn facts(snapshot: &Snapshot, row: &WorkRow) -> Facts {
 
 fn is_held_back(snapshot: &Snapshot, row: &WorkRow) -> bool {
     match row.phase() {
+        _ if row.units > 1 => true,
         Phase::Refused | Phase::Dismissed(_) | Phase::Cancelled => true,
         Phase::Waiting(Delay::Postponed) => snapshot.retry_at(row) > snapshot.now,
         Phase::Waiting(_) | Phase::Running | Phase::Lost(_) | Phase::Stopped | Phase::Done => false,

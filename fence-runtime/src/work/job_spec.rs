@@ -218,15 +218,10 @@ impl JobSpec {
         }
     }
 
-    /// `attempts` is the count in the work row, and `done_key` the key that the database used.
-    pub(super) fn info(
-        &self,
-        attempt: Option<&Attempt>,
-        attempts: Option<i64>,
-        done_key: Option<Arc<str>>,
-    ) -> RunInfo {
+    /// `attempts` is the count in the work row.
+    pub(super) fn info(&self, attempt: Option<&Attempt>, attempts: Option<i64>) -> RunInfo {
         let row = attempt.map(Attempt::row);
-        let work_key = row.and_then(WorkRow::public_key).map(Arc::from).or(done_key);
+        let work_key = row.and_then(WorkRow::public_key).map(Arc::<str>::from);
         let times = self.policy.schedule.as_ref().zip(row.and_then(WorkRow::times));
         let period = times.map(|(schedule, times)| schedule.period(times));
         #[cfg(feature = "cron")]

@@ -79,7 +79,7 @@ impl Bookkeeping for RunWork {
 
     fn read_start(&self, response: &Response) -> sqlx::Result<WorkStart> {
         let attempt = response.int("attempts")?;
-        // The work is dismissed, postponed, or given up by its job.
+        // Only a plan can decide whether such work starts.
         let is_held_back = response.int("is_held_back")? == Some(1);
         Ok(WorkStart {
             attempt,

@@ -231,8 +231,7 @@ fn request(job: JobSpec, work: RunWork) -> Request {
 }
 
 fn new_run(job: &JobSpec, work: &RunWork, grant: Grant, won: &Won) -> Run {
-    let done_key = grant.id.work.as_ref().map(|it| it.key.clone());
-    let info = job.info(work.attempt.as_deref(), won.start.attempt, done_key);
+    let info = job.info(work.attempt.as_deref(), won.start.attempt);
     let period = work.attempt.as_ref().and_then(|it| it.row().times());
     let end_of_wait = period.and_then(|it| job.rules().end_of_commit_wait(it, won.acquired_at));
     let wait = end_of_wait.map(|end| Duration::from_micros(end.abs_diff(won.acquired_at)));

@@ -342,8 +342,11 @@ async fn a_done_period_does_not_close_its_range<D: Settable>(db: D) {
     assert_eq!(listed, ["03-19 02:00..07-06 02:00 missed x109 0"]);
     let other = service.db.builder(service.pool.clone()).forget_done_after(DAY);
     let other = other.build().await.unwrap();
-    let refused = other.run(service.job(LEASE, Work::once(first))).await.unwrap_err();
-    assert!(refused.to_string().contains("a range of missed periods"), "{refused}");
+    for is_required in [true, false] {
+        let work = Work::once(first).required(is_required);
+        let refused = other.run(service.job(LEASE, work)).await.unwrap_err();
+        assert!(refused.to_string().contains("a range of missed periods"), "{refused}");
+    }
     other.run(service.job(LEASE, Work::once("x"))).await.unwrap();
     service
         .db

@@ -58,9 +58,9 @@ pub(super) const IS_NOT_DONE: &str = "
 /// `{has_no_row}`. MySQL's `INSERT IGNORE` would also hide other errors, and so lose the work.
 pub(super) const HAS_NO_ROW: &str = "
     NOT EXISTS (SELECT 1 FROM {work} w WHERE w.lease_name = $lease AND w.work_key = $work_key)";
-/// `{is_held_back}`: the job has postponed this work, or has given it up.
+/// `{is_held_back}`: the job has postponed this work or given it up, or the row is a whole range.
 pub(super) const IS_HELD_BACK: &str = "
-    (({is_postponed} AND retry_at > {now}
+    (({is_postponed} AND retry_at > {now} OR units > 1
       OR state IN ('unfinished', 'dropped') AND max_attempts = 0)
      IS TRUE)";
 
