@@ -27,13 +27,16 @@ use crate::{
 /// How many invalid jobs one reload logs.
 const ERRORS_LOGGED: usize = 10;
 
+/// Counts the times at which a scheduler has begun to load lists, from 1.
+pub(super) type Round = u64;
+
 pub(super) struct Catalog<'a> {
     pub(super) items: HashMap<JobId, Item<'a>>,
     pub(super) finished: FinishedItems,
     /// For each list, the jobs that it has had and that are neither scheduled nor retired.
     missing: Vec<HashSet<JobId>>,
-    /// The lists that have never loaded.
-    unloaded: HashSet<usize>,
+    /// For each list, the round in which it last loaded, or 0.
+    loaded_in: Vec<Round>,
     /// The names of the jobs that have had `once` items.
     once_names: BTreeSet<Arc<str>>,
     /// What is still to be stored about jobs that do not run.
@@ -45,6 +48,7 @@ pub(super) struct Item<'a> {
     list: usize,
     /// Its place in that list.
     position: usize,
+    added_in: Round,
     timing: Timing,
     /// When it was first planned with these settings.
     pub(super) listed_at: Option<NonZeroI64>,
@@ -78,14 +82,16 @@ impl<'a> Catalog<'a> {
             items: HashMap::new(),
             finished: FinishedItems::default(),
             missing: vec![HashSet::new(); lists],
-            unloaded: (0..lists).collect(),
+            loaded_in: vec![0; lists],
             once_names: BTreeSet::new(),
             amendments: HashMap::new(),
         }
     }
 
-    pub(super) fn awaits_lists(&self) -> bool {
-        !self.unloaded.is_empty()
+    /// The lists that have not loaded since the job was added, and may lack a job of its lease.
+    pub(super) fn older_lists(&self, id: &JobId) -> Vec<usize> {
+        let added_in = self.items.get(id).map_or(0, |item| item.added_in);
+        (0..self.loaded_in.len()).filter(|list| self.loaded_in[*list] < added_in).collect()
     }
 
     /// Gives a request for `once` work the name that its item has here. A unit of work is its lease
@@ -104,8 +110,14 @@ impl<'a> Catalog<'a> {
     }
 
     /// Replaces the jobs of a list.
-    pub(super) fn reload(&mut self, list: usize, jobs: List<'a>, seen: &SeenLeases) -> Reloaded {
-        self.unloaded.remove(&list);
+    pub(super) fn reload(
+        &mut self,
+        list: usize,
+        round: Round,
+        jobs: List<'a>,
+        seen: &SeenLeases,
+    ) -> Reloaded {
+        self.loaded_in[list] = round;
         let listed = jobs.len();
         let mut reloaded = Reloaded::default();
         let mut invalid = Vec::new();
@@ -158,6 +170,7 @@ impl<'a> Catalog<'a> {
                 factory,
                 list,
                 position,
+                added_in: self.loaded_in[list],
                 timing,
                 listed_at: None,
                 is_reloaded: true,

@@ -18,7 +18,7 @@ use tracing::Instrument;
 
 use super::{
     Setup,
-    catalog::Catalog,
+    catalog::{Catalog, Round},
     clock::Clock,
     core::{Command, Config, Core, Event, JobId, Key, Mode, Outcome},
     finished::Expected,
@@ -84,6 +84,7 @@ pub(super) struct EventLoop<'a> {
     pub(super) catalog: Catalog<'a>,
     /// The lists that are not being loaded.
     pub(super) lists: Vec<UserList<'a>>,
+    pub(super) round: Round,
     /// The plans that wait for a slot.
     pub(super) planned: HashMap<Key, Planned<'a>>,
     pub(super) batches: Batches<'a>,
@@ -122,6 +123,7 @@ impl<'a> EventLoop<'a> {
             clock: Clock::new(),
             catalog: Catalog::new(sources.len()),
             lists: UserList::all(sources),
+            round: 0,
             planned: HashMap::new(),
             batches: Batches::default(),
             lingering: LingeringRuns::new(setup.concurrency),

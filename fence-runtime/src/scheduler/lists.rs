@@ -7,8 +7,8 @@ use tracing::{error, info};
 
 use super::{
     TARGET,
-    catalog::Reloaded,
-    core::Event,
+    catalog::{Reloaded, Round},
+    core::{Event, JobId},
     event_loop::{EventLoop, Response},
     source::{self, List, Source},
 };
@@ -23,13 +23,15 @@ pub(super) struct UserList<'a> {
     pub(super) index: usize,
     pub(super) source: Source<'a>,
     pub(super) next_load: Instant,
+    /// The round in which its latest load began.
+    round: Round,
 }
 
 impl<'a> UserList<'a> {
     pub(super) fn all(sources: Vec<Source<'a>>) -> Vec<Self> {
         let next_load = Instant::now();
         let indexed = sources.into_iter().enumerate();
-        indexed.map(|(index, source)| Self { index, source, next_load }).collect()
+        indexed.map(|(index, source)| Self { index, source, next_load, round: 1 }).collect()
     }
 }
 
@@ -51,7 +53,12 @@ impl<'a> EventLoop<'a> {
     /// Returns when the next list is due.
     pub(super) fn reload_due_lists(&mut self) -> Option<Instant> {
         let now = Instant::now();
-        for mut list in Vec::from_iter(self.lists.extract_if(.., |list| list.next_load <= now)) {
+        let due = Vec::from_iter(self.lists.extract_if(.., |list| list.next_load <= now));
+        if !due.is_empty() {
+            self.round += 1;
+        }
+        for mut list in due {
+            list.round = self.round;
             let telemetry = self.shared.telemetry.clone();
             self.queries.push(self.isolated(Box::pin(async move {
                 let jobs = source::load(&mut list.source, &telemetry).await;
@@ -61,10 +68,18 @@ impl<'a> EventLoop<'a> {
         self.lists.iter().map(|list| list.next_load).min()
     }
 
+    /// Reloads the lists that may have gained another job on this job's lease.
+    pub(super) fn reload_older_lists(&mut self, id: &JobId) {
+        let older = self.catalog.older_lists(id);
+        for list in self.lists.iter_mut().filter(|list| older.contains(&list.index)) {
+            list.next_load = Instant::now();
+        }
+    }
+
     pub(super) fn listed(&mut self, list: UserList<'a>, jobs: Result<List<'a>, String>) {
         let delay = match jobs {
             Ok(jobs) => {
-                self.replace_jobs(list.index, jobs);
+                self.replace_jobs(list.index, list.round, jobs);
                 jittered(self.reload_interval)
             }
             Err(cause) => {
@@ -93,9 +108,9 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    fn replace_jobs(&mut self, list: usize, jobs: List<'a>) {
+    fn replace_jobs(&mut self, list: usize, round: Round, jobs: List<'a>) {
         let Reloaded { changed, mut left, moved, copied, invalid, has_lost_most } =
-            self.catalog.reload(list, jobs, &self.shared.seen);
+            self.catalog.reload(list, round, jobs, &self.shared.seen);
         if has_lost_most {
             self.shared.telemetry.scheduler_failed();
         }

@@ -83,7 +83,7 @@ impl<'a> EventLoop<'a> {
     /// Reports the error if the job is invalid.
     fn make_candidate(&mut self, key: &Key, is_new: bool) -> Option<Candidate<'a>> {
         let id = key.job();
-        let awaits_lists = self.catalog.awaits_lists();
+        let awaits_lists = !self.catalog.older_lists(&id).is_empty();
         let item = self.catalog.items.get_mut(&id)?;
         item.listed_at = item.listed_at.or(NonZeroI64::new(self.clock.now().database));
         let memory = item.memory.take().filter(|_| !is_new && key.request().is_none());
@@ -223,7 +223,10 @@ impl<'a> EventLoop<'a> {
                 self.catalog.amendments.insert(shown, rejection);
                 self.report_rejection(key, &error.of_lease(lease));
             }
-            Step::AwaitLists => self.report_unloaded_list(key),
+            Step::AwaitLists => {
+                self.reload_older_lists(&id);
+                self.report_unloaded_list(key);
+            }
             Step::Start(_) | Step::Confirm | Step::Again | Step::ReadDetails => {}
         }
     }

@@ -62,7 +62,7 @@ pub(crate) struct Scheduling {
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
     pub(crate) pass: Option<InPass>,
-    /// A list of its scheduler has not loaded yet.
+    /// A list of its scheduler has not loaded since the job was added.
     pub(crate) awaits_lists: bool,
     /// Its scheduler has planned it with these settings before.
     pub(crate) is_registered: bool,

@@ -42,7 +42,7 @@ pub(crate) struct Rules<'a> {
     pub(crate) pass: Option<&'a InPass>,
     /// The other jobs that this process has on the lease.
     pub(crate) neighbours: &'a [Neighbour],
-    /// A list of the job's scheduler has not loaded yet, so a neighbour may be missing.
+    /// A list has not loaded since the job was added, so a neighbour may be missing.
     pub(crate) awaits_lists: bool,
     /// The job's scheduler has planned it with these settings before.
     pub(crate) is_registered: bool,

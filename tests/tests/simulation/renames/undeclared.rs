@@ -1,8 +1,10 @@
 //! A new job is rejected beside a required job that its process lacks, because it may be that job
 //! under a new name.
 
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
 use fence_runtime::{ErrorKind, RunError, Work, admin::Health};
-use fence_tests::{conformance, log, parked::HOUR};
+use fence_tests::{app::eventually, conformance, log, parked::HOUR};
 use tracing::Level;
 
 use crate::{
@@ -19,6 +21,12 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_new_job_starts_beside_a_rename,
     a_new_job_does_not_take_the_periods_of_a_declared_rename,
     a_new_job_starts_beside_a_missing_sweep,
+}
+
+mod logic {
+    use super::*;
+
+    conformance! { on sqlite: a_new_tenant_of_two_lists_is_not_rejected }
 }
 
 /// The path of a job's function, and its options.
@@ -174,4 +182,28 @@ async fn a_new_job_starts_beside_a_missing_sweep<D: Settable>(db: D) {
         service.release(hours, &[LEASE], &[function]).await;
     }
     assert_eq!(service.billed().len(), 1);
+}
+
+/// Another replica has registered the tenant's first job. This one finds the second job first,
+/// because that list's retry precedes the reload of the other.
+async fn a_new_tenant_of_two_lists_is_not_rejected<D: Settable>(db: D) {
+    let mut service = billed_once(db).await;
+    service.restart().await;
+    let service = &service;
+    let loads = [AtomicUsize::new(0), AtomicUsize::new(0)];
+    let is_reload = |list: usize| loads[list].fetch_add(1, SeqCst) > 0;
+    let first = async || anyhow::Ok(is_reload(0).then_some(LEASE));
+    let second = async || is_reload(1).then_some([LEASE]).ok_or("timed out");
+    let scheduler = service
+        .scheduler()
+        .reload_interval(HOUR)
+        .each(first, |lease| service.function(lease, &old()))
+        .each(second, |lease| service.function(lease, &new()));
+    let is_stored = async || service.names().await == ["bill_daily", "bill_later"];
+    tokio::select! {
+        _ = scheduler.run() => unreachable!(),
+        () = eventually("the second job is stored", is_stored) => {}
+    }
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
+    assert!(errors().iter().all(|it| it.contains("could not be loaded")), "{:?}", errors());
 }
