@@ -2,8 +2,8 @@
 //!
 //! A form carries a digest of each *state* that its action depends on: a text with the facts that
 //! matter to the decision, and no others. When the form is sent, the action computes the state of
-//! what it has just read, and continues only if the form has that digest. Its write is conditional
-//! on that same read, so no change can come between the check and the action.
+//! what it has just read, and continues only if the form has that digest. Each row's write is
+//! conditional on that same read, so a row that changes during the action stays as it is.
 //!
 //! | action | state | condition of the write |
 //! |---|---|---|
@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use super::{Admin, HistoryOutcome, sql::actions};
 use crate::{
-    base::error::{Error, ErrorKind},
+    base::error::{Error, Refusal},
     db::tables::digest,
     work::plan::rows::WorkRow,
 };
@@ -87,7 +87,7 @@ pub(super) fn work_state(row: &WorkRow) -> String {
 }
 
 pub(super) fn outdated() -> Error {
-    Error::new(ErrorKind::Config, OUTDATED)
+    Error::refused(Refusal::OutdatedForm, OUTDATED)
 }
 
 impl<DB> Admin<DB> {

@@ -70,6 +70,16 @@ struct Inner {
     superseded_by: Option<i64>,
     message: String,
     source: Option<sqlx::Error>,
+    refusal: Option<Refusal>,
+}
+
+/// An error of the kind `Config` that the dashboard or the command handles in its own way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The state has changed since the form was opened.
+    OutdatedForm,
+    /// New tables would be created beside a lease table in use.
+    SecondFence,
 }
 
 impl Error {
@@ -81,7 +91,25 @@ impl Error {
             superseded_by: None,
             message: message.into(),
             source: None,
+            refusal: None,
         }))
+    }
+
+    pub(crate) fn refused(refusal: Refusal, message: impl Into<String>) -> Self {
+        let mut error = Self::new(ErrorKind::Config, message);
+        error.0.refusal = Some(refusal);
+        error
+    }
+
+    pub(crate) fn is_refusal(&self, refusal: Refusal) -> bool {
+        self.0.refusal == Some(refusal)
+    }
+
+    /// Only for the `fence` command.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_second_fence(&self) -> bool {
+        self.is_refusal(Refusal::SecondFence)
     }
 
     pub(crate) fn database(doing: impl Into<String>, source: sqlx::Error) -> Self {

@@ -20,10 +20,9 @@ use crate::{
         Health, HistoryOutcome, HistoryQuery, JobStatus, JobsPage, LeaseReport, Part, Selector,
         StatusQuery,
         bounded_history::{BoundedHistory, DEPTH},
-        shown::OUTDATED,
     },
     base::{
-        error::{Error, ErrorKind},
+        error::{Error, ErrorKind, Refusal},
         model::lease::{LeaseName, MAX_NAME_BYTES},
         text::quoted,
     },
@@ -41,7 +40,7 @@ pub(super) struct Failure(pub(super) StatusCode, pub(super) String);
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error.kind() {
-            _ if error.to_string().contains(OUTDATED) => Self(StatusCode::CONFLICT, outdated()),
+            _ if error.is_refusal(Refusal::OutdatedForm) => Self(StatusCode::CONFLICT, outdated()),
             ErrorKind::Config => Self(StatusCode::BAD_REQUEST, error.to_string()),
             _ => Self(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         }

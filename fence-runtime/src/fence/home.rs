@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::config::Config;
 use crate::{
-    base::error::{Error, ErrorKind},
+    base::error::{Error, ErrorKind, Refusal},
     db::{
         Conn, Dialect, Pooler, Purpose, Tables,
         connection::connector::{Connector, close},
@@ -116,7 +116,7 @@ async fn refuse_second_fence(
              `migrations/moving.md`. For a separate fence, create the tables with `fence migrate`",
             tables.leases()
         );
-        return Err(Error::new(ErrorKind::Config, message));
+        return Err(Error::refused(Refusal::SecondFence, message));
     }
     Ok(())
 }

@@ -149,9 +149,12 @@ impl<'a> Database<'a> {
     }
 
     pub(crate) async fn build(&self, setup: Setup) -> Result<()> {
+        self.try_build(setup).await.map_err(|error| self.explain(error))
+    }
+
+    pub(crate) async fn try_build(&self, setup: Setup) -> std::result::Result<(), Error> {
         each!(self.pool, pool => {
-            let fence = self.builder(pool, setup).build().await;
-            let _ = fence.map_err(|error| self.explain(error))?.shutdown(Duration::ZERO).await;
+            let _ = self.builder(pool, setup).build().await?.shutdown(Duration::ZERO).await;
         });
         Ok(())
     }
