@@ -9,7 +9,7 @@ use super::{
     planning::{Candidate, Planned},
 };
 use crate::{
-    base::error::Error,
+    base::{error::Error, model::micros::micros},
     db::{Dialect, Identity},
     lease::{
         acquire::batch::{BatchResponse, Startable},
@@ -154,6 +154,10 @@ impl<'a> EventLoop<'a> {
             self.reports.failed_keys.insert(key.clone());
         }
         let outcome = match why {
+            RunError::Contended(holder) if !holder.remaining.is_zero() => {
+                let expiry = self.clock.now().database.saturating_add(micros(holder.remaining));
+                Outcome::Held(Obstacle::HeldElsewhere, expiry)
+            }
             RunError::Contended(_) => Outcome::Blocked(Obstacle::HeldElsewhere),
             RunError::Superseded(_) => Outcome::Blocked(Obstacle::Superseded),
             RunError::Paused(_) => {

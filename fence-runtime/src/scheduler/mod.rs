@@ -140,8 +140,9 @@ impl<'a, DB: Backend> Scheduler<'a, DB> {
     /// How often the scheduler reads the database's clock and looks for requests and pauses: 1 ms
     /// to a day. Default: 1 s. Occurrences start on time whatever this is.
     ///
-    /// A due job whose lease is held or paused is checked again after one to ten intervals,
-    /// each of at most 5 s. So is the database after a failed query.
+    /// A due job whose lease is held starts within two intervals of the lease's expiry. One whose
+    /// lease is paused is checked again after one to ten intervals, and so is the database after a
+    /// failed query. These intervals last at most 5 s.
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.setup.poll_interval = interval.clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL);
         self

@@ -165,7 +165,7 @@ impl<'a> EventLoop<'a> {
         let polled_pause = self.polling.paused_name(&job.policy.job);
         snapshot.paused_name = snapshot.paused_name.or(polled_pause);
         let outcome = outcome_of(&candidate, &snapshot, &plan.step);
-        if let Outcome::Blocked(Obstacle::HeldElsewhere | Obstacle::RunningElsewhere) = outcome {
+        if let Outcome::Held(..) = outcome {
             debug!(target: TARGET, lease = %key.job().lease, "lease contended");
             self.report_earlier_holder(key, &snapshot);
         } else if outcome == Outcome::Start && job.settings.generation.is_some() {
@@ -234,7 +234,8 @@ impl<'a> EventLoop<'a> {
 
 fn outcome_of(candidate: &Candidate<'_>, snapshot: &Snapshot, step: &Step) -> Outcome {
     let has_generation = candidate.job.settings.generation.is_some();
-    let is_held = snapshot.lease.as_ref().is_some_and(|lease| lease.until > snapshot.now);
+    let expiry = snapshot.lease.as_ref().map_or(0, |lease| lease.until);
+    let is_held = expiry > snapshot.now;
     let is_running = snapshot.work.iter().any(|row| snapshot.is_running(row));
     let has_request_ended = candidate.key.request().is_some_and(|request| {
         snapshot.work.iter().all(|row| row.request_id.as_ref() != Some(&request.id))
@@ -254,8 +255,8 @@ fn outcome_of(candidate: &Candidate<'_>, snapshot: &Snapshot, step: &Step) -> Ou
         _ if has_generation && candidate.is_new => Outcome::TakeOver,
         // Only the acquire knows whether the holder has an older generation.
         Step::Start(_) | Step::Confirm if has_generation || !is_held => Outcome::Start,
-        Step::Confirm if is_running => Outcome::Blocked(Obstacle::RunningElsewhere),
-        Step::Start(_) | Step::Confirm => Outcome::Blocked(Obstacle::HeldElsewhere),
+        Step::Confirm if is_running => Outcome::Held(Obstacle::RunningElsewhere, expiry),
+        Step::Start(_) | Step::Confirm => Outcome::Held(Obstacle::HeldElsewhere, expiry),
         Step::Wait { until, .. } => until.map_or(Outcome::Done, Outcome::Sleep),
         Step::Again if has_request_ended => Outcome::Done,
         Step::Again | Step::ReadDetails => Outcome::Outdated,

@@ -17,6 +17,7 @@ mod clock;
 mod clock_ahead;
 mod conflicts;
 mod continuous;
+mod crashes;
 mod damage;
 mod delay;
 mod dismissal;

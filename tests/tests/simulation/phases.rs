@@ -45,13 +45,16 @@ fn insert<D: TestDb>(rng: &mut Rng, lease: usize) -> String {
         &["waiting", "waiting", "running", "running", "unfinished", "dropped", "dismissed"],
     );
     let cause = pick(rng, &["NULL", "NULL", "'given_up'", "'cancelled'"]);
-    let outcome = pick(rng, &["NULL", "'failed: b'", "'postponed'", "'postponed'", "'dropped'"]);
+    let outcome =
+        pick(rng, &["NULL", "'failed: b'", "'postponed'", "'postponed'", "'dropped'", "'lost'"]);
+    let kind = pick(rng, &["once", "once", "continuous"]);
     let owner = pick(rng, &["NULL", "'own'", "'own'", "'own'"]);
     let max_attempts = pick(rng, &["NULL", "NULL", "0", "1", "3"]);
     let attempts = rng.u8(..4);
     let forgiven = rng.u8(..=attempts);
     let units = pick(rng, &["1", "1", "1", "5"]);
     let ended = START * 1_000_000 - rng.i64(0..30) * MINUTE;
+    let started = ended - rng.choice([0, 0, 5 * MINUTE]).unwrap();
     let delay = rng.choice([None, Some(0), Some(10 * MINUTE), Some(60 * MINUTE)]).unwrap();
     let backoff = delay.map_or("NULL".to_owned(), |it| it.to_string());
     let is_retried = rng.u8(..8) > 0;
@@ -60,10 +63,10 @@ fn insert<D: TestDb>(rng: &mut Rng, lease: usize) -> String {
     sql += &format!(
         "INSERT INTO fenced_job_work (lease_name, work_key, job, kind, state, cause, required,
             has_steps, has_scheduler, completion_key, units, attempts, forgiven_attempts,
-            max_attempts, backoff, retry_at, owner_token, outcome, version, updated_at)
-         VALUES ('{lease}', 'key', 'job', 'once', '{state}', {cause}, 1,
+            max_attempts, backoff, retry_at, owner_token, outcome, version, updated_at, started_at)
+         VALUES ('{lease}', 'key', 'job', '{kind}', '{state}', {cause}, 1,
             0, 0, 'key', {units}, {attempts}, {forgiven},
-            {max_attempts}, {backoff}, {retry_at}, {owner}, {outcome}, 1, {ended});"
+            {max_attempts}, {backoff}, {retry_at}, {owner}, {outcome}, 1, {ended}, {started});"
     );
     if rng.u8(..8) == 0 {
         sql += &format!(

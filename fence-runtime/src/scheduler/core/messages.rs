@@ -78,6 +78,9 @@ pub(crate) enum Outcome {
     /// The query has failed, as in an outage.
     Failed,
     Blocked(Obstacle),
+    /// As `Blocked` by another process, whose lease ends at this time of the database's clock
+    /// unless it is renewed.
+    Held(Obstacle, i64),
     /// This name of the job is paused. A poll reports the end of that, so the job is only planned
     /// at its next due time, to list what it has missed.
     JobPaused {

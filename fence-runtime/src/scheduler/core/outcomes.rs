@@ -60,7 +60,7 @@ impl Core {
             }
             Outcome::Outdated if misses > MOST_MISSES => {
                 self.allow_one_more_miss(key);
-                self.wait_for_lease(key, Obstacle::HeldElsewhere);
+                self.wait_for_lease(key, Obstacle::HeldElsewhere, None);
             }
             // The key keeps its turn, because the turn counts its delays.
             Outcome::Outdated if misses == MOST_MISSES && self.has_turn(key) => {
@@ -71,7 +71,10 @@ impl Core {
                 self.block(key, Obstacle::Rejected);
             }
             Outcome::Outdated | Outcome::Failed => self.replan(key),
-            Outcome::Blocked(obstacle) if obstacle.is_held() => self.wait_for_lease(key, obstacle),
+            Outcome::Blocked(obstacle) if obstacle.is_held() => {
+                self.wait_for_lease(key, obstacle, None)
+            }
+            Outcome::Held(obstacle, until) => self.wait_for_lease(key, obstacle, Some(until)),
             Outcome::Blocked(obstacle) => self.block(key, obstacle),
             Outcome::JobPaused { name, next_due } => self.wait_for_resume(key, &name, next_due),
         }
@@ -87,7 +90,7 @@ impl Core {
             }
             Outcome::Failed if entry.state == State::Planning => {}
             Outcome::Outdated | Outcome::Failed => entry.misses = entry.misses.saturating_add(1),
-            Outcome::Start | Outcome::TakeOver | Outcome::Blocked(_) => {}
+            Outcome::Start | Outcome::TakeOver | Outcome::Blocked(_) | Outcome::Held(..) => {}
         }
         // A generation is registered by its acquire, and nothing is registered after an error.
         entry.is_new &= matches!(
@@ -125,7 +128,7 @@ impl Core {
         self.set_state(key, state);
     }
 
-    fn wait_for_lease(&mut self, key: &Key, obstacle: Obstacle) {
+    fn wait_for_lease(&mut self, key: &Key, obstacle: Obstacle, expiry: Option<i64>) {
         let Some(turn) = self.turns.get(key.lease()).filter(|turn| turn.owner == *key) else {
             // Without the turn, the key may have seen a run of this scheduler.
             return self.set_state(key, State::Ready);
@@ -133,10 +136,15 @@ impl Core {
         let is_wait_over = turn.delays >= DELAYS_IN_PASS || obstacle == Obstacle::RunningElsewhere;
         if self.mode == Mode::Pass && is_wait_over {
             self.set_state(key, State::Blocked(obstacle, Recheck::Never));
-        } else if self.is_urgent(key, obstacle) && self.can_watch() {
+        } else if self.can_watch(self.is_urgent(key, obstacle)) {
             self.watch(key, obstacle);
         } else {
-            self.delay(key, obstacle, turn.delays);
+            // If the holder has crashed, the job must start soon after the expiry.
+            let step = self.polls.short_interval();
+            let left =
+                expiry.filter(|_| self.mode == Mode::Service).map(|at| at - self.now.database);
+            let whole_steps = left.and_then(|left| u8::try_from(left.max(0) / step).ok());
+            self.delay(key, obstacle, turn.delays.min(whole_steps.unwrap_or(u8::MAX)));
         }
     }
 
@@ -180,8 +188,8 @@ impl Core {
         self.set_state_at(key, State::Blocked(obstacle, Recheck::AfterDelay), end);
     }
 
-    /// A continuous job and a trigger must start soon after their lease is free. So that lease is
-    /// watched, and the delay of a key that is not watching it does not grow.
+    /// A continuous job and a trigger must start soon after their lease is free. So they can
+    /// watch it when other keys cannot, and their delay does not grow if they cannot either.
     fn is_urgent(&self, key: &Key, obstacle: Obstacle) -> bool {
         let is_urgent = |lane: &Lane| {
             self.slots.is_exempt(lane) || (*lane == Lane::Triggers && obstacle.is_held())

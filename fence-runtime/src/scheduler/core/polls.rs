@@ -1,6 +1,6 @@
 //! When to poll, and what a poll's result means for blocked keys.
 
-use super::{Command, Core, Key, Obstacle, PausedNames, State, state::Recheck};
+use super::{Command, Core, Key, Mode, Obstacle, PausedNames, State, state::Recheck};
 use crate::{
     base::{model::lease::LeaseName, order::Order},
     work::{plan::request::Pending, sql::requests::Poll},
@@ -81,8 +81,10 @@ impl Core {
         }
     }
 
-    pub(super) fn can_watch(&self) -> bool {
-        self.watching.len() < MOST_WATCHED
+    /// Half of the places are kept for urgent keys. A pass counts its delays instead.
+    pub(super) fn can_watch(&self, is_urgent: bool) -> bool {
+        let places = if is_urgent { MOST_WATCHED } else { MOST_WATCHED / 2 };
+        self.mode == Mode::Service && self.watching.len() < places
     }
 
     /// Lets the polls check the key's lease, which costs much less than a plan after each delay.

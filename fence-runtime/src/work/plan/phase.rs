@@ -5,7 +5,8 @@
 //! leases. The test `phases` compares the two over generated rows.
 
 use super::{
-    rows::{WorkRow, WorkState},
+    continuous::STABLE_AFTER,
+    rows::{WorkKind, WorkRow, WorkState},
     snapshot::{CLOCK_TOLERANCE, Snapshot},
 };
 use crate::base::model::{
@@ -101,6 +102,19 @@ impl WorkRow {
     pub(super) fn delay_length(&self) -> i64 {
         self.backoff.unwrap_or(0)
     }
+
+    /// The wait for the lease's expiry has delayed the work already, and one crash says nothing
+    /// about the job. Later ones still slow down a job that kills its process.
+    fn retry_after_loss(&self, ended: i64) -> i64 {
+        let started = self.started_at.unwrap_or(ended).min(ended);
+        match self.kind {
+            _ if self.counted_attempts() <= 1 => ended,
+            WorkKind::Continuous if ended.saturating_sub(started) >= STABLE_AFTER => ended,
+            // Its backoff is so short that the TTL would hide most of it.
+            WorkKind::Continuous => ended.saturating_add(self.delay_length()),
+            _ => ended.max(started.saturating_add(self.delay_length())),
+        }
+    }
 }
 
 impl Snapshot {
@@ -164,6 +178,7 @@ impl Snapshot {
     pub(crate) fn retry_at(&self, row: &WorkRow) -> i64 {
         match self.attempt_end(row) {
             ended if ended > self.now.saturating_add(CLOCK_TOLERANCE) => 0,
+            ended if self.outcome(row).as_deref() == Some(LOST) => row.retry_after_loss(ended),
             ended => ended.saturating_add(row.delay_length()),
         }
     }

@@ -68,7 +68,7 @@ pub(crate) struct Cursor {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Poll {
     pub(crate) cursor: Cursor,
-    /// The leases that another process was holding, and for which urgent work waits.
+    /// The leases that another process was holding, and for which work waits.
     pub(crate) watched: Vec<LeaseName>,
 }
 

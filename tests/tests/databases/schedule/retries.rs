@@ -69,12 +69,9 @@ async fn a_crash_counts_and_a_deploy_does_not<D: TestDb>(db: D) {
         running.await.unwrap();
     }
     let _crashed = start(false).await;
-    // The run was longer than its backoff, and its lease has only just expired.
+    // Its lease has only just expired, but a first crash gets no backoff.
     db.sql(format!("{TIME_PASSES}; UPDATE fenced_job_leases SET leased_until = acquired_at")).await;
     let other = replica(&db, "b").await;
-    repeat_once::<D>(&other, failing::<D>(LEASE, work())).await;
-    assert_eq!(rows(&db, RUNS).await, ["failed 1", "dropped 1", "- 1"]);
-    db.sql("UPDATE fenced_job_work SET backoff = 0").await;
     repeat_once::<D>(&other, failing::<D>(LEASE, work())).await;
     assert_eq!(rows(&db, RUNS).await, ["failed 1", "dropped 1", "lost 1", "failed 2"]);
 }

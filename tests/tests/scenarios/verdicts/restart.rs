@@ -47,7 +47,7 @@ async fn restart_during<D: TestDb>(db: D, job: fn(u8) -> Payout<D>) {
     let scheduler = app.fence.scheduler().each(|| ready(Ok::<_, Error>(0..5)), job);
     tokio::select! {
         () = scheduler.poll_interval(INTERVAL).run() => unreachable!(),
-        () = contended(15) => assert_one_report("old"),
+        () = contended(5) => assert_one_report("old"),
     }
 }
 
@@ -67,7 +67,7 @@ async fn a_replica_that_wins_a_lease_later_is_not_reported() {
     tokio::join!(fence.scheduler().job(each_second).poll_interval(INTERVAL).run(), async {
         eventually("the job has run", async || !logged("has succeeded").is_empty()).await;
         let other = Parked::start(&db.fence_as("other").await, &lease, HOUR).await;
-        contended(3).await;
+        contended(1).await;
         assert!(logged("waiting for a lease").is_empty());
         other.end().await;
         fence.shutdown(HOUR).await;

@@ -2,7 +2,11 @@
 //! [`Phase`](crate::work::plan::phase::Phase) derives the same facts for one row in Rust.
 
 use super::Clock;
-use crate::{admin::sql::delays, db::Dialect, work::sql::transitions};
+use crate::{
+    admin::sql::delays,
+    db::Dialect,
+    work::{plan::continuous::STABLE_AFTER, sql::transitions},
+};
 
 /// The attempts since the latest step or request.
 pub(super) const COUNTED_ATTEMPTS: &str = "w.attempts - w.forgiven_attempts";
@@ -47,11 +51,6 @@ impl Attempt {
         let ended_at = format!(
             "CASE WHEN {has_lease} AND {until} > {stored_end} THEN {until} ELSE {stored_end} END"
         );
-        let retry_at = format!(
-            "CASE WHEN {is_waiting} AND NOT {is_exhausted} AND w.retry_at IS NOT NULL \
-             THEN {} END",
-            delays::after_wait(clock, &format!("{ended_at} + COALESCE(w.backoff, 0)"))
-        );
         let outcome = format!(
             "CASE WHEN w.state <> 'running' OR {is_running} THEN w.outcome \
              WHEN {until} = 0 AND (l.owner_token = w.owner_token \
@@ -59,7 +58,29 @@ impl Attempt {
              THEN COALESCE({}, 'lost') ELSE 'lost' END",
             dialect.bytewise("l.outcome")
         );
+        let due_at = format!(
+            "CASE WHEN {outcome} = 'lost' THEN {} ELSE w.retry_at END",
+            retry_after_loss(&ended_at)
+        );
+        let retry_at = format!(
+            "CASE WHEN {is_waiting} AND NOT {is_exhausted} AND w.retry_at IS NOT NULL \
+             THEN {} END",
+            delays::after_wait(clock, &due_at)
+        );
         let is_postponed = transitions::is_postponed("w.");
         Self { is_running, is_waiting, is_postponed, is_exhausted, ended_at, retry_at, outcome }
     }
+}
+
+/// As the function of that name in [`phase`](crate::work::plan::phase).
+fn retry_after_loss(ended_at: &str) -> String {
+    let backoff = "COALESCE(w.backoff, 0)";
+    let lasted = format!("{ended_at} - w.started_at");
+    format!(
+        "{ended_at} + CASE WHEN {COUNTED_ATTEMPTS} <= 1 THEN 0 \
+            WHEN w.kind = 'continuous' \
+                THEN CASE WHEN {lasted} >= {STABLE_AFTER} THEN 0 ELSE {backoff} END \
+            WHEN {lasted} >= {backoff} THEN 0 \
+            WHEN {lasted} > 0 THEN {backoff} - ({lasted}) ELSE {backoff} END"
+    )
 }

@@ -175,12 +175,31 @@ fn one_job_checks_a_held_lease_for_all_that_wait() {
     let jobs = Vec::from_iter((0..50).map(|n| job("lease", &n.to_string())));
     let mut driver = Driver::new(4, &[&jobs]);
     driver.set_clock(SECOND);
-    for delay in [5, 10, 15] {
-        assert_eq!(driver.plan(Outcome::Blocked(Obstacle::HeldElsewhere)), 1);
-        assert_eq!(driver.core.next_timer().unwrap() / SECOND + 1, delay);
-        driver.now.local += delay * SECOND;
-        driver.tick();
+    assert_eq!(driver.plan(Outcome::Blocked(Obstacle::HeldElsewhere)), 1);
+    assert_eq!(driver.core.begin_poll().watched, [jobs[0].lease.clone()]);
+    driver.poll(Vec::new());
+    assert_eq!(driver.planning, []);
+    let free = vec![jobs[0].lease.clone()];
+    driver.send(Event::Polled { paused: PausedNames::new(), requests: Vec::new(), free });
+    assert_eq!(driver.planning.len(), 1);
+}
+
+#[test]
+fn a_job_that_cannot_watch_its_lease_is_planned_after_the_expiry() {
+    let mut driver = Driver::new(4, &[&tenants("a", 101)]);
+    driver.set_clock(SECOND);
+    let held = Outcome::Held(Obstacle::RunningElsewhere, 37 * SECOND);
+    driver.plan_all(held.clone());
+    assert_eq!(driver.core.begin_poll().watched.len(), 100);
+    let mut planned_at = Vec::new();
+    for second in 2..=41 {
+        driver.now.local += SECOND;
+        driver.set_clock(second * SECOND);
+        planned_at.extend((driver.plan(held.clone()) == 1).then_some(second));
     }
+    // Its delays grow in steps of 5 s, but the last one is cut short.
+    assert_eq!(planned_at.len(), 4, "{planned_at:?}");
+    assert!(planned_at[3] >= 37, "{planned_at:?}");
 }
 
 #[test]
@@ -236,13 +255,14 @@ fn a_job_of_a_busy_list_is_not_overtaken_for_ever() {
 
 /// A plan that stores a registration counts as outdated, and only the next one can start the job.
 #[test]
-fn a_key_gets_two_plans_in_a_row_after_each_delay() {
+fn a_key_gets_two_plans_in_a_row_after_each_wait() {
     let mut driver = Driver::new(1, &[&tenants("a", 1)]);
     driver.set_clock(SECOND);
     driver.plan_all(Outcome::Outdated);
     for _ in 0..3 {
         driver.now.local += 60 * SECOND;
-        driver.tick();
+        let free = driver.core.begin_poll().watched;
+        driver.send(Event::Polled { paused: PausedNames::new(), requests: Vec::new(), free });
         assert_eq!([(); 3].map(|()| driver.plan(Outcome::Outdated)), [1, 1, 0]);
     }
 }

@@ -24,14 +24,27 @@ fn a_failure_waits_for_its_backoff() {
             "runs Mon..Tue (attempt 2), waits until Wed",
         ),
         case(
-            "after a crash, it starts when the lease expires",
-            healthy(work()).at("Tue").hangs().at("Tue 00:30"),
-            "waits until Tue 00:32",
-        ),
-        case(
             "a later occurrence does not wait for a failing one",
             healthy(work().catch_up(1)).at("Tue 23:59").fails().at("Wed"),
             "runs Tue..Wed, waits until Wed 00:01",
+        ),
+    ]);
+}
+
+/// The lease of a run that hangs expires after 30 minutes.
+#[test]
+fn a_crash_delays_only_work_that_has_failed_before() {
+    let crashed = || healthy(required().backoff(minutes(20), minutes(90))).at("Tue").hangs();
+    check([
+        case(
+            "the first crash has no backoff",
+            crashed().at("Tue 00:30"),
+            "runs Mon..Tue (attempt 2), waits until Wed",
+        ),
+        case(
+            "that of the second counts from its start",
+            crashed().at("Tue 00:30").hangs().at("Tue 01:10"),
+            "runs Mon..Tue (attempt 3), waits until Wed",
         ),
     ]);
 }

@@ -25,7 +25,7 @@ fn a_phase_decides_which_actions_have_an_effect() {
         case(
             "crashed, once its lease has expired",
             due().hangs().at("Tue 00:30"),
-            "Lost(Backoff): trigger retry rerun cancel",
+            "Lost(Backoff): trigger rerun cancel",
         ),
         case("failing", due().fails(), "Waiting(Backoff): trigger retry rerun cancel"),
         case("postponed", due().postpones_until("Wed"), "Waiting(Postponed): trigger retry cancel"),
