@@ -99,6 +99,11 @@ impl<DB: Backend, T, E> Job<'_, DB, T, E> {
         self.with(|options| options.max_runtime(limit))
     }
 
+    /// For how long the job may show no progress.
+    pub fn progress_timeout(self, timeout: Duration) -> Self {
+        self.with(|options| options.progress_timeout(timeout))
+    }
+
     /// What happens when the lease is lost.
     pub fn on_lost(self, on_lost: OnLost) -> Self {
         self.with(|options| options.on_lost(on_lost))

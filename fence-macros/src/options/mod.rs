@@ -37,6 +37,7 @@ const JOB_OPTIONS: &[&str] = &[
     "renew",
     "wait",
     "max_runtime",
+    "progress_timeout",
     "on_lost",
     "once",
     "every",
@@ -71,6 +72,7 @@ pub(crate) struct JobOptions {
     pub(crate) renew: Option<Value<Duration>>,
     pub(crate) wait: Option<Value<Duration>>,
     pub(crate) max_runtime: Option<Value<Duration>>,
+    pub(crate) progress_timeout: Option<Value<Duration>>,
     pub(crate) on_lost: OnLost,
     pub(crate) work: Option<Work>,
     pub(crate) policy: Policy,
@@ -132,6 +134,7 @@ impl JobOptions {
             ("renew", &self.renew),
             ("wait", &self.wait),
             ("max_runtime", &self.max_runtime),
+            ("progress_timeout", &self.progress_timeout),
         ];
         all.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
     }
@@ -163,7 +166,8 @@ impl JobOptions {
             options.take("lease").and_then(|entry| Lease::parse(&entry.value, is_method, errors));
         let (ttl, renew) = ttl_and_renew(&mut options, is_method, errors);
         let wait = take_duration(&mut options, "wait", is_method, errors);
-        let max_runtime = take_duration(&mut options, "max_runtime", is_method, errors);
+        let max_runtime = take_time_limit(&mut options, "max_runtime", is_method, errors);
+        let progress_timeout = take_time_limit(&mut options, "progress_timeout", is_method, errors);
         let on_lost =
             options.take("on_lost").and_then(|entry| on_lost(&entry, errors)).unwrap_or_default();
         let policy = Policy::parse(&mut options, is_method, errors);
@@ -176,16 +180,13 @@ impl JobOptions {
             options.take("generation").and_then(|entry| generation(entry, is_method, errors));
         let fenced_pool = options.take("fenced_pool").is_some_and(|it| fenced_pool(&it, errors));
         let krate = options.krate(errors);
-
-        if let Some(Value { literal: Some(Duration::ZERO), source }) = &max_runtime {
-            errors.push(source, "`max_runtime` must be greater than zero");
-        }
         Self {
             lease,
             ttl,
             renew,
             wait,
             max_runtime,
+            progress_timeout,
             on_lost,
             work,
             policy,
@@ -245,6 +246,19 @@ impl Default for LeaseOptions {
 pub(crate) fn krate(args: TokenStream) -> Path {
     let mut ignored = Errors::default();
     Entries::parse(args, TERMINAL_OPTIONS, &mut ignored).krate(&mut ignored)
+}
+
+fn take_time_limit(
+    options: &mut Entries,
+    key: &str,
+    is_method: bool,
+    errors: &mut Errors,
+) -> Option<Value<Duration>> {
+    let limit = take_duration(options, key, is_method, errors)?;
+    if limit.literal == Some(Duration::ZERO) {
+        errors.push(&limit.source, format!("`{key}` must be greater than zero"));
+    }
+    Some(limit)
 }
 
 /// Parses `ttl` and `renew` together, because `renew` is checked against `ttl`.

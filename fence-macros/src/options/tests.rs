@@ -103,6 +103,10 @@ fn every_mistake_has_its_own_words() {
         ("lease = \"a\", offset = \"1h\"", "`offset` requires `every`: add it, or remove `offset`"),
         ("lease = \"a\", max_runtime = \"0ms\"", "`max_runtime` must be greater than zero"),
         (
+            "lease = \"a\", progress_timeout = \"0s\"",
+            "`progress_timeout` must be greater than zero",
+        ),
+        (
             "lease = \"a\", on_lost = \"sginal\"",
             "unknown value \"sginal\" of `on_lost`; did you mean `signal`?",
         ),

@@ -284,7 +284,8 @@ fn cause(
             }
         }
         _ if has(|it| it.is_hung) => {
-            "hung: its run has lasted too long, and has no `max_runtime`".into()
+            "hung: its run has lasted too long, and has no `max_runtime` or `progress_timeout`"
+                .into()
         }
         _ if has(|it| it.is_running) || (is_retried && delay.is_none()) => {
             "never finishing: two occurrences have passed without a success".into()

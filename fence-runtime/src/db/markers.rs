@@ -7,6 +7,8 @@
 //! Replicas of different releases must find each other's markers. Never change their names or their
 //! number.
 
+use std::time::Duration;
+
 use super::{
     Client, Identity, LeaseRow, Leases, Link, List, Statement, Tables, Values, has_raised,
     leases::{READ_LEASE, lease_in},
@@ -27,6 +29,8 @@ pub struct MarkerSql {
     pub(super) commit: &'static str,
     /// Selects `sessions`, the IDs of the markers' holders with commas between them, then `own_id`.
     pub(super) find: Statement,
+    /// Selects `idle_us`: the time since one of those sessions began or ended a statement.
+    pub(super) find_idle: &'static [Statement],
     /// Ends `$session`.
     pub(super) end: &'static [Statement],
     /// Ends the session that sends it.
@@ -110,6 +114,18 @@ pub(crate) async fn are_held(link: &mut Link<'_>, leases: &[LeaseName]) -> sqlx:
     let response = link.read_primary(list).await?;
     let found = response.rows_with("sessions").map(|row| session_ids(row.opt_text("sessions")?));
     found.map(|sessions| Ok(!sessions?.is_empty())).collect()
+}
+
+/// How long the lease's sessions have at least been silent. `None` if this login sees none.
+pub(crate) async fn idle_time(
+    link: &mut Link<'_>,
+    lease: &LeaseName,
+) -> sqlx::Result<Option<Duration>> {
+    let dialect = link.dialect();
+    let Some(sql) = dialect.marker_sql() else { return Ok(None) };
+    let find = List::of(sql.find_idle, &dialect.marker_values(link.tables, lease));
+    let idle = link.read_primary(find).await?.int("idle_us")?;
+    Ok(idle.map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0))))
 }
 
 /// One round of a drain.

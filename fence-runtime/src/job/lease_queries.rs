@@ -8,7 +8,7 @@ use crate::{
     base::{
         error::{Error, ErrorKind},
         limits::LONGEST_NOTE,
-        text::{first_line, hide_credentials},
+        text::{first_line, hide_credentials, quoted},
     },
     db::{LeaseRow, leases},
     lease::{
@@ -74,10 +74,9 @@ pub(crate) fn store_progress<'a>(
         if shared.seen.earlier_loss(run).is_some() {
             check(shared, run).await?;
         }
-        let note = (
-            id.clone(),
-            first_line(hide_credentials(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE),
-        );
+        let text = first_line(hide_credentials(&first_line(text, 2 * LONGEST_NOTE)), LONGEST_NOTE);
+        run.lease.note_progress(format_args!("the note {}", quoted(&text, 100)));
+        let note = (id.clone(), text);
         // A run with a fenced pool can still hold its lease then.
         let is_completed = run.lease.is_released();
         let noted = shared

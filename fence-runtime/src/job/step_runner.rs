@@ -128,6 +128,7 @@ impl<DB: Backend, L> FenceCtx<DB, L> {
                 let replaces = super::records::locate(&self.shared, self.run(), &name).await?;
                 let batch = Batch { recorder: call.recorder.clone(), start: position, replaces };
                 position = transact(ticket, batch, cursor).await?;
+                call.recorder.note_progress();
                 ticket = self.write_ticket();
                 if !position.is_finished && !delay.is_zero() {
                     self.wait_between_batches(delay).await;

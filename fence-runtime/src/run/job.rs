@@ -116,10 +116,12 @@ pub(crate) async fn execute<J: FencedJob>(
     if run.has_earlier_steps {
         completion::read_step_names(shared, &run).await;
     }
+    run.lease.start_body();
     let driven = match not_driven {
         Some(driven) => driven,
         None => drive(shared, &ctx, job).instrument(started.span.clone()).await,
     };
+    run.lease.end_body();
     run.body_end.get_or_init(|| BodyEnd::InTime);
 
     let span = shared.telemetry.fence_span();

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use tokio::time::Instant;
 use tracing::{Span, debug, error, info, warn};
 
 use super::ending::{Judged, Panic, error_text, message_of};
@@ -108,12 +109,14 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
     }
 }
 
-/// For a job that is still running after its completion and its `max_runtime`.
+/// For a job that is still running after its completion and its time limit.
 pub(super) fn lingering(run: &Run) {
+    let is_silent = run.lease.end_of_silence().is_some_and(|end| end <= Instant::now());
+    let option = if is_silent { "progress_timeout" } else { "max_runtime" };
     error!(
         target: TARGET, lease = run.id.name.as_str(), job = &*run.info.job,
         work_key = run.info.work_key.as_deref(), attempt = run.info.attempt,
-        "the job is still running after `ctx.complete`, and has exceeded its `max_runtime`. Its \
+        "the job is still running after `ctx.complete`, and has exceeded its `{option}`. Its \
          work counts as done, so it is neither stopped nor retried. Give its last calls a \
          timeout, or move them before `ctx.complete`"
     );

@@ -44,7 +44,7 @@ impl LingeringRuns {
 
     /// `None` if the run keeps its place however long it takes.
     pub(super) fn watcher(&self, candidate: &Candidate<'_>, run: &Arc<Run>) -> Option<Watcher> {
-        let can_lose_slot = run.lease.runtime_deadline().is_some() && !run.info.is_continuous;
+        let can_lose_slot = run.lease.settings.has_time_limit() && !run.info.is_continuous;
         can_lose_slot.then(|| Watcher {
             permits: self.permits.clone(),
             key: candidate.key.clone(),

@@ -154,6 +154,7 @@ impl JobSpec {
             policy: &self.policy,
             caller: self.caller,
             max_runtime: self.settings.max_runtime,
+            has_time_limit: self.settings.has_time_limit(),
             listed_at: self.scheduling.listed_at,
             pass: self.scheduling.pass.as_ref(),
             neighbours: &self.neighbours,

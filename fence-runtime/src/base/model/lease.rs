@@ -227,6 +227,7 @@ pub struct LeaseOptions {
     pub(crate) renew: Option<Duration>,
     pub(crate) wait: Option<Duration>,
     pub(crate) max_runtime: Option<Duration>,
+    pub(crate) progress_timeout: Option<Duration>,
     pub(crate) on_lost: OnLost,
     pub(crate) generation: Option<i64>,
     pub(crate) fenced_pool: bool,
@@ -241,6 +242,7 @@ impl LeaseOptions {
             renew: None,
             wait: None,
             max_runtime: None,
+            progress_timeout: None,
             on_lost: OnLost::Drop,
             generation: None,
             fenced_pool: false,
@@ -291,6 +293,13 @@ impl LeaseOptions {
         self
     }
 
+    #[doc = page!("api/LeaseOptions.progress_timeout")]
+    #[must_use]
+    pub const fn progress_timeout(mut self, timeout: Duration) -> Self {
+        self.progress_timeout = Some(timeout);
+        self
+    }
+
     /// What happens to the job when its lease is lost.
     #[must_use]
     pub const fn on_lost(mut self, on_lost: OnLost) -> Self {
@@ -321,6 +330,7 @@ pub(crate) struct Settings {
     pub(crate) renew: Duration,
     pub(crate) wait: Duration,
     pub(crate) max_runtime: Option<Duration>,
+    pub(crate) progress_timeout: Option<Duration>,
     pub(crate) on_lost: OnLost,
     pub(crate) generation: Option<i64>,
     pub(crate) fenced_pool: bool,
@@ -344,14 +354,42 @@ impl Settings {
             );
             return Err(Error::new(ErrorKind::Config, message));
         }
-        let LeaseOptions { wait, max_runtime, on_lost, generation, fenced_pool, .. } = options;
+        let LeaseOptions {
+            wait,
+            max_runtime,
+            progress_timeout,
+            on_lost,
+            generation,
+            fenced_pool,
+            ..
+        } = options;
         let renew =
             if generation.is_some() { renew.min(GENERATION_RENEWAL_INTERVAL) } else { renew };
-        if max_runtime.is_some_and(|limit| limit.is_zero()) {
-            return Err(Error::new(ErrorKind::Config, "`max_runtime` must be more than zero"));
+        for (name, limit) in [("max_runtime", max_runtime), ("progress_timeout", progress_timeout)]
+        {
+            if limit.is_some_and(|limit| limit.is_zero()) {
+                return Err(Error::new(
+                    ErrorKind::Config,
+                    format!("`{name}` must be more than zero"),
+                ));
+            }
         }
         let wait = wait.unwrap_or_default();
-        Ok(Self { ttl, renew, wait, max_runtime, on_lost, generation, fenced_pool })
+        Ok(Self {
+            ttl,
+            renew,
+            wait,
+            max_runtime,
+            progress_timeout,
+            on_lost,
+            generation,
+            fenced_pool,
+        })
+    }
+
+    /// Whether an option ends a run that hangs.
+    pub(crate) fn has_time_limit(&self) -> bool {
+        self.max_runtime.or(self.progress_timeout).is_some()
     }
 
     /// The timeout of one renewal, which leaves time for a retry. It does not depend on `renew`: a

@@ -60,6 +60,12 @@ statements! {
         SELECT CONCAT_WS(',', {marker_holders}) AS sessions, CONNECTION_ID() AS own_id
         FROM (SELECT {marker} AS marker) markers";
 
+    /// `TIME` is a difference of whole seconds, so it can be almost one too high.
+    FIND_IDLE_MARKERS = "
+        SELECT (CAST(MIN(p.TIME) AS SIGNED) - 1) * 1000000 AS idle_us
+        FROM (SELECT {marker} AS marker) markers
+        JOIN information_schema.PROCESSLIST p ON p.ID IN ({marker_holders})";
+
     /// It needs no lock on the lease, because a running server does not reuse a session's ID. IDs
     /// start anew after a restart, so send it only on the connection that has listed the ID.
     END_SESSION = "KILL CONNECTION $session";
@@ -73,6 +79,7 @@ impl Markers for My {
             // The pool's hook may have turned autocommit off.
             commit: "; COMMIT AND NO CHAIN NO RELEASE",
             find: FIND_MARKERS,
+            find_idle: &[FIND_IDLE_MARKERS],
             end: &[END_SESSION],
             end_own: "COMMIT AND NO CHAIN RELEASE",
             max_sessions: 32,

@@ -25,6 +25,18 @@ statements! {
         FROM {advisory_locks} k
         WHERE key = hashtextextended($lease, '{leases}'::regclass::oid::bigint)";
 
+    /// A role that the pool's hook has set may not see the sessions of the login role.
+    USE_LOGIN_ROLE = "
+        SELECT set_config('fence.marker',
+                hashtextextended($lease, '{leases}'::regclass::oid::bigint)::text, true),
+            set_config('role', 'none', true)";
+
+    FIND_IDLE_MARKERS = "
+        SELECT (date_part('epoch', clock_timestamp() - max(a.state_change)) * 1000000)::bigint
+            AS idle_us
+        FROM {advisory_locks} k JOIN pg_stat_activity a ON a.pid = k.pid
+        WHERE k.key::text = current_setting('fence.marker')";
+
     /// A pooler can give a process ID to another client. The lock keeps a successor from attaching
     /// while `END_SESSION` runs. Sessions belong to the login role, which a role that the pool's
     /// hook has set may not signal.
@@ -48,6 +60,7 @@ impl Markers for Pg {
                 SET LOCAL synchronous_commit = off; ",
             commit: "; COMMIT",
             find: FIND_MARKERS,
+            find_idle: &[USE_LOGIN_ROLE, FIND_IDLE_MARKERS],
             end: &[LOCK_MARKER, END_SESSION],
             end_own: "SET ROLE NONE; SELECT pg_terminate_backend(pg_backend_pid())",
             max_sessions: u32::MAX,

@@ -9,6 +9,7 @@ pub(crate) mod ending;
 #[cfg(any(feature = "sqlx08", feature = "sqlx08-mysql"))]
 pub(crate) mod old_sqlx;
 pub(crate) mod own_sqlx;
+pub(crate) mod progress;
 pub(crate) mod run;
 mod session;
 pub(crate) mod slot;

@@ -6,6 +6,7 @@
 use std::{
     any::Any,
     iter,
+    mem::replace,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering::SeqCst},
     time::Duration,
@@ -33,7 +34,7 @@ use crate::{
     },
     db::connection::timeout::with_timeout,
     lease::{
-        fenced_pool::{session::Sessions, slot::RunPool},
+        fenced_pool::{progress::USE_OF_POOL, session::Sessions, slot::RunPool},
         state::shared::database_error,
     },
 };
@@ -207,9 +208,15 @@ async fn maintain<S: Source>(
     sessions: Arc<Sessions>,
     mut idle: oneshot::Receiver<Vec<Conn<S>>>,
 ) {
+    let mut size = 0;
     let idle = loop {
         if let Ok(idle) = timeout(UPDATE_INTERVAL, &mut idle).await {
             break idle.unwrap_or_default();
+        }
+        // The server no longer knows when a closed session was last used.
+        let earlier_size = replace(&mut size, lock(&handle).as_ref().map_or(0, Pool::size));
+        if size < earlier_size {
+            sessions.run.lease.note_progress(USE_OF_POOL);
         }
         // The function of `direct_with` is the user's code. If it panics, the old options stay.
         if let Ok(options) = catch_unwind(AssertUnwindSafe(|| source.connect_options()))

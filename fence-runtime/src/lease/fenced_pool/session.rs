@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use super::run::read_loss;
+use super::{progress::USE_OF_POOL, run::read_loss};
 use crate::{
     base::error::ErrorKind,
     db::{
@@ -32,6 +32,7 @@ impl Sessions {
     pub(super) async fn attach(&self, conn: &mut dyn Client) -> sqlx::Result<()> {
         let Self { shared, run, sql, .. } = self;
         if markers::attach(conn, sql, &shared.tables, &run.id).await? {
+            run.lease.note_progress(USE_OF_POOL);
             return Ok(());
         }
         // sqlx only logs this error, so the run must learn of the loss here.

@@ -244,7 +244,10 @@ impl EventLoop {
                 release.notify_waiter();
             }
             // Without a release, the lease would stay held until it expires.
-            Some(None | Some(Loss::Overrun(_) | Loss::Unapplied(_) | Loss::Silent)) => {
+            Some(
+                None
+                | Some(Loss::Overrun(_) | Loss::Stalled { .. } | Loss::Unapplied(_) | Loss::Silent),
+            ) => {
                 release.until += RELEASE_TIMEOUT.min(lease.settings.ttl);
             }
             // Until a takeover, the release of an expired lease can still prevent a retry.

@@ -1,12 +1,14 @@
 //! The keeper's view of a run: its lease's identity, deadline, loss and release.
 
 use std::{
+    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use tokio::time::Instant;
 
+use super::time_limits::TimeLimits;
 use crate::{
     base::{
         limits::{LONGEST_NOTE, safety_margin},
@@ -49,15 +51,15 @@ struct Clock {
     /// The number of [`Suspension`]s.
     suspensions: usize,
     last_poll: Instant,
-    has_job_ended: bool,
+    limits: TimeLimits,
 }
 
 impl HeldLease {
     pub(crate) fn new(grant: Grant, info: &RunInfo, run: Arc<SharedState>) -> Self {
         let Grant { id, settings, path, sent, remaining, has_lost_acquire } = grant;
         let deadline = deadline(sent, remaining, &settings);
-        let clock =
-            Clock { deadline, suspensions: 0, last_poll: Instant::now(), has_job_ended: false };
+        let limits = TimeLimits::new(settings, sent);
+        let clock = Clock { deadline, suspensions: 0, last_poll: Instant::now(), limits };
         Self {
             id,
             settings,
@@ -101,25 +103,56 @@ impl HeldLease {
         self.clock().deadline.saturating_duration_since(Instant::now())
     }
 
-    /// When `max_runtime` ends. `None` without that option.
-    pub(crate) fn runtime_deadline(&self) -> Option<Instant> {
-        self.started.checked_add(self.settings.max_runtime?)
+    /// Neither `max_runtime` nor `progress_timeout` ends before this time.
+    pub(crate) fn time_limit(&self) -> Option<Instant> {
+        self.clock().limits.earliest_end()
     }
 
-    /// The same, but also `None` if the job has ended or is releasing the lease.
+    /// The same, but `None` if the job is releasing the lease.
     pub(super) fn end_of_runtime(&self) -> Option<Instant> {
-        self.runtime_deadline().filter(|_| !self.is_releasing() && !self.clock().has_job_ended)
+        self.time_limit().filter(|_| !self.is_releasing())
     }
 
     /// The job has ended. The wait for its tasks has a timeout of its own.
     pub(crate) fn lift_max_runtime(&self) {
-        self.clock().has_job_ended = true;
+        self.clock().limits.lift_max_runtime();
     }
 
-    /// Set once `max_runtime` has passed, whether or not the keeper has noticed yet.
+    /// Set once a time limit has passed, whether or not the keeper has noticed yet.
     pub(crate) fn overrun(&self) -> Option<Loss> {
-        let max_runtime = self.settings.max_runtime?;
-        (self.end_of_runtime()? <= Instant::now()).then_some(Loss::Overrun(max_runtime))
+        let exceeded = self.clock().limits.exceeded();
+        exceeded.filter(|_| !self.is_releasing())
+    }
+
+    /// `progress_timeout` applies from this call until [`end_body`](Self::end_body).
+    pub(crate) fn start_body(&self) {
+        self.clock().limits.start_body();
+    }
+
+    pub(crate) fn end_body(&self) {
+        self.clock().limits.end_body();
+    }
+
+    /// `what` completes the sentence "Its last progress was".
+    pub(crate) fn note_progress(&self, what: impl fmt::Display) {
+        if self.settings.progress_timeout.is_some() {
+            self.note_progress_at(Instant::now(), &what.to_string());
+        }
+    }
+
+    pub(crate) fn note_progress_at(&self, time: Instant, what: &str) {
+        self.clock().limits.note_progress(time, what.into());
+    }
+
+    /// When `progress_timeout` ends, unless the job shows progress first.
+    pub(crate) fn end_of_silence(&self) -> Option<Instant> {
+        self.clock().limits.end_of_silence()
+    }
+
+    /// Set if `progress_timeout` had passed at this time.
+    pub(crate) fn stall_at(&self, time: Instant) -> Option<Loss> {
+        let stall = self.clock().limits.stall_at(time);
+        stall.filter(|_| !self.is_releasing())
     }
 
     pub(crate) fn polled(&self) {

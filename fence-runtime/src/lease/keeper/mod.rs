@@ -33,6 +33,7 @@ mod release;
 mod replacement;
 mod roster;
 mod task;
+mod time_limits;
 
 /// A handle on the keeper's thread. The thread ends with a shutdown, or when the last handle is
 /// gone, once nothing is left to release.

@@ -25,6 +25,8 @@ pub(crate) enum Loss {
     RowGone,
     /// The job took longer than its `max_runtime`, and the lease is not renewed any more.
     Overrun(Duration),
+    /// The same for its `progress_timeout`. `last` describes its last progress.
+    Stalled { timeout: Duration, last: Arc<str> },
     /// A Citus worker may lack the run's latest commit, for this reason.
     Unapplied(Arc<str>),
     /// The job may be waiting for a server session that is gone.
@@ -67,7 +69,7 @@ impl Loss {
 
     /// fence has ended the run, although the database would still accept its transactions.
     pub(crate) fn is_deliberate(&self) -> bool {
-        matches!(self, Self::Overrun(_) | Self::Unapplied(_))
+        matches!(self, Self::Overrun(_) | Self::Stalled { .. } | Self::Unapplied(_))
     }
 
     /// The lease's row may still name this run as its owner, so a release can store its outcome.
@@ -103,6 +105,11 @@ impl fmt::Display for Loss {
             Self::Overrun(limit) => {
                 write!(f, "the job took longer than its `max_runtime` of {limit:?}")
             }
+            Self::Stalled { timeout, last } => write!(
+                f,
+                "the job showed no progress for its `progress_timeout` of {timeout:?}. Its last \
+                 progress was {last}"
+            ),
             Self::Unapplied(why) => write!(f, "the run stops after its commit, because {why}"),
             Self::Silent => f.write_str(
                 "the server session behind `tx.connection()` has ended: the connection went \

@@ -11,7 +11,7 @@
 //! ```text
 //! Lease       Held ── no renewal in time, or a silent session ──▶ Doubted
 //!               │                                                    │
-//!               └── takeover, expiry or `max_runtime` ──▶ Lost ◀─────┘
+//!               └── takeover, expiry or a time limit ───▶ Lost ◀─────┘
 //!
 //! Progress    None ── a step commits ──▶ Stepped ── the completion commits ──▶ Completed
 //!

@@ -48,7 +48,7 @@ pub(crate) struct Run {
 #[derive(PartialEq, Eq)]
 pub(crate) enum BodyEnd {
     InTime,
-    /// The body was still running after both its completion and its `max_runtime`.
+    /// The body was still running after both its completion and its time limit.
     Late,
 }
 

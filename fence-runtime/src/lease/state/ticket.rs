@@ -49,6 +49,9 @@ impl Ticket {
     }
 
     pub(crate) fn advance(&mut self, event: TxEvent) {
+        if matches!(event, TxEvent::Ended(TxEnd::Committed(_))) {
+            self.run.lease.note_progress("a commit");
+        }
         self.update(|state, tx| state.advance(tx, event));
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) policy: &'a Policy,
     pub(crate) caller: Caller,
     pub(crate) max_runtime: Option<Duration>,
+    /// That option or `progress_timeout` ends a run that hangs.
+    pub(crate) has_time_limit: bool,
     /// Since when a scheduler has had the job with this schedule.
     pub(crate) listed_at: Option<i64>,
     pub(crate) pass: Option<&'a InPass>,

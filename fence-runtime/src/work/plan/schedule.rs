@@ -175,7 +175,7 @@ impl ScheduleRow {
         self.max_attempts = policy.retry.max_attempts().map(i64::from);
         self.starts_at = Some(policy.starts).filter(|at| *at != 0);
         self.start_delay = policy.delay;
-        self.has_max_runtime = rules.max_runtime.is_some();
+        self.has_max_runtime = rules.has_time_limit;
         // A service may also `run` a job that its scheduler has.
         self.has_scheduler =
             rules.is_scheduler() || (self.has_scheduler && rules.caller == Caller::Run);

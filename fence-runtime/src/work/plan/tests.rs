@@ -56,6 +56,7 @@ fn rules<'a>(policy: &'a Policy, snapshot: &Snapshot) -> Rules<'a> {
         policy,
         caller: Caller::Scheduler,
         max_runtime: None,
+        has_time_limit: false,
         listed_at: Some(snapshot.now),
         pass: None,
         neighbours: &[],

@@ -44,6 +44,8 @@ mod paused_clock;
 #[cfg(all(unix, feature = "servers"))]
 mod processes;
 #[cfg(feature = "servers")]
+mod progress;
+#[cfg(feature = "servers")]
 mod race;
 mod refusals;
 #[cfg(feature = "servers")]

@@ -11,6 +11,7 @@ mod operator;
 mod overrun;
 mod run;
 mod savepoint;
+mod stall;
 mod templates;
 mod terminal;
 mod typed;
