@@ -13,6 +13,7 @@ use crate::{
 const PLAIN_METHODS: &[&str] = &[
     "attach_sql",
     "attempt",
+    "cancellation_token",
     "batches",
     "batches_with_delay",
     "begin",

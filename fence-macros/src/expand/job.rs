@@ -8,7 +8,7 @@ use syn::{
 
 use super::{job_options, with_braces_of};
 use crate::{
-    check::{raw_handles, sealed_pools},
+    check::{own_token, raw_handles, sealed_pools},
     function::{forwarded_attrs, item::Item, params},
     model::job::Job,
     names,
@@ -50,6 +50,7 @@ pub(super) fn expand(job: &Job) -> TokenStream {
     let lease_checks = raw_handles::lease_checks(context, &params.generics);
     let checks = raw_handles::checks(&params.list, params);
     let plain_pools = sealed_pools::plain_pools(&job.item, params);
+    let own_tokens = own_token::checks(&job.item, params, job.options.work.is_some());
     let own_generics = turbofish(&sig.generics, 0);
     let arguments = (0..params.list.len()).map(Index::from);
 
@@ -80,6 +81,7 @@ pub(super) fn expand(job: &Job) -> TokenStream {
                 #lease_checks
                 #checks
                 #plain_pools
+                #own_tokens
                 #function #own_generics (ctx, #(self.#arguments),*).await
             }
         }

@@ -10,7 +10,7 @@ use super::{
     job_options, with_braces_of,
 };
 use crate::{
-    check::{raw_handles, sealed_pools},
+    check::{own_token, raw_handles, sealed_pools},
     function::{forwarded_attrs, item::Item, params::Params},
     model::job::Job,
 };
@@ -56,6 +56,7 @@ pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
     checks.extend(raw_handles::lease_checks(context, &params.generics));
     checks.extend(raw_handles::checks(&params.list, params));
     checks.extend(sealed_pools::plain_pools(&job.item, params));
+    checks.extend(own_token::checks(&job.item, params, job.options.work.is_some()));
     let checks = check_function(sig, params, &checks);
     let (constructor, inner) = (constructor(job, &private), inner_function(job, &function));
     let outer_attrs = forwarded_attrs::outside(attrs);

@@ -35,9 +35,9 @@ fn every_mistake_has_its_own_words() {
         (
             "lease = \"a\", frequency = \"1s\"",
             "unknown option `frequency`; expected `lease`, `ttl`, `renew`, `wait`, \
-             `max_runtime`, `on_lost`, `once`, `every`, `offset`, `cron`, `tz`, `delay`, \
-             `catch_up`, `required`, `starts`, `start_within`, `name`, `renamed_from`, `backoff`, \
-             `max_attempts`, `generation`, `fenced_pool` or `crate`",
+             `max_runtime`, `progress_timeout`, `on_lost`, `once`, `every`, `offset`, `cron`, \
+             `tz`, `delay`, `catch_up`, `required`, `starts`, `start_within`, `enabled`, `name`, \
+             `renamed_from`, `backoff`, `max_attempts`, `generation`, `fenced_pool` or `crate`",
         ),
         ("lease = \"a\", lease = \"b\"", "duplicate option `lease`: remove one"),
         ("lease", "`lease` needs a value: write `lease = \"…\"`"),

@@ -40,6 +40,7 @@ mod lossy_json;
 pub(crate) mod records;
 #[cfg(feature = "steps")]
 mod step_runner;
+mod stop_token;
 #[cfg(feature = "steps")]
 mod stored_value;
 mod transact;

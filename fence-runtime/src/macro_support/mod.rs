@@ -2,6 +2,7 @@
 //! `method.rs` is its submodule.
 
 pub(crate) mod option_values;
+pub(crate) mod own_token;
 pub(crate) mod pool_write;
 #[cfg(feature = "sqlx08-mysql")]
 mod postgres_only;

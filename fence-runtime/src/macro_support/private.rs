@@ -28,6 +28,7 @@ pub use crate::{
     lease::tx::fenced::FencedTx,
     macro_support::{
         option_values::{Backoff, Count, Delay, Interval, backoff, set},
+        own_token::{admit_token, token},
         pool_write::{Ask, Pass, ask, ask_type},
         raw_handle::{admit, keep, probe},
         sealed_pools::{admit_beside, beside, role},

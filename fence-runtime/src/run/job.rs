@@ -128,6 +128,7 @@ pub(crate) async fn execute<J: FencedJob>(
     let end = driven.end();
     let ending = async {
         let end = fenced_pool::ending::close(&ctx.pool, end).await;
+        ctx.stop_token.cancel();
         conclude(shared, &run, end).await
     };
     let (verdict, record_error) = run.with_polls_noted(ending).instrument(span.clone()).await;

@@ -113,6 +113,16 @@ impl FenceState {
         if run.info.is_continuous { self.is_closing() } else { self.stopping.has_begun() }
     }
 
+    /// Resolves when a shutdown or a pause asks this run to stop.
+    pub(crate) async fn stop_of(&self, run: &Run) {
+        let paused = pin!(run.state.paused());
+        if run.info.is_continuous {
+            select(pin!(self.closing()), paused).await;
+        } else {
+            select(pin!(self.stopping.begun()), paused).await;
+        }
+    }
+
     /// Resolves when [`is_closing`](Self::is_closing) becomes true.
     pub(crate) async fn closing(&self) {
         select(pin!(self.stopping.begun()), self.pool.close_event()).await;

@@ -14,3 +14,4 @@ pub(crate) mod round_trips;
 mod schedule_options;
 pub(crate) mod shutdown;
 pub(crate) mod start;
+mod stop_token;

@@ -51,9 +51,10 @@ mod takes_a_minute {
 /// Longer than the time after which an idle loop is stopped.
 pub(super) const LONG_PAUSE: Duration = Duration::from_millis(6500);
 const TAKE: &str = "DELETE FROM entries";
-const AUDIT: &str = "INSERT INTO audit VALUES (1)";
+pub(super) const AUDIT: &str = "INSERT INTO audit VALUES (1)";
 
-type Port<D> = for<'c> fn(&'c Ctx<D>, Pool<<D as TestDb>::Db>) -> Body<'c, (), anyhow::Error>;
+pub(super) type Port<D> =
+    for<'c> fn(&'c Ctx<D>, Pool<<D as TestDb>::Db>) -> Body<'c, (), anyhow::Error>;
 
 pub(super) async fn idle<D: TestDb>(ctx: &Ctx<D>) {
     _ = timeout(Duration::from_millis(200), ctx.stopping()).await;
@@ -69,7 +70,7 @@ async fn set_up<D: TestDb>(db: &D) -> Result<(), sqlx::error::BoxDynError> {
 }
 
 /// The message of `assert_fenced`, or "passed".
-async fn verdict<D: TestDb>(db: &D, port: Port<D>) -> String {
+pub(super) async fn verdict<D: TestDb>(db: &D, port: Port<D>) -> String {
     create_tables(db).await;
     let fence = db.fence().await;
     let make = || {
@@ -84,16 +85,16 @@ async fn verdict<D: TestDb>(db: &D, port: Port<D>) -> String {
 }
 
 #[track_caller]
-fn assert_leak(verdict: &str) {
+pub(super) fn assert_leak(verdict: &str) {
     assert!(verdict.contains("an unfenced write") && verdict.contains(".audit\""), "{verdict}");
 }
 
 /// Returns whether there was an entry.
-async fn take<D: TestDb>(ctx: &Ctx<D>) -> Result<bool> {
+pub(super) async fn take<D: TestDb>(ctx: &Ctx<D>) -> Result<bool> {
     ctx.transaction(async |tx| Ok(on::<D>(tx.executor(), TAKE).await?.rows > 0)).await
 }
 
-async fn take_and_audit<D: TestDb>(ctx: &Ctx<D>) -> Result<()> {
+pub(super) async fn take_and_audit<D: TestDb>(ctx: &Ctx<D>) -> Result<()> {
     ctx.transaction(async |tx| {
         if on::<D>(tx.executor(), TAKE).await?.rows > 0 {
             on::<D>(tx.executor(), AUDIT).await?;
@@ -272,7 +273,7 @@ async fn a_loop_that_ignores_the_stop_is_judged<D: TestDb>(db: D) {
 }
 
 /// The job must audit the entry once.
-async fn explored<D: TestDb>(db: &D, port: Port<D>) -> Result<(), String> {
+pub(super) async fn explored<D: TestDb>(db: &D, port: Port<D>) -> Result<(), String> {
     create_tables(db).await;
     let fence = db.fence().await;
     let make = || {

@@ -6,6 +6,7 @@ mod loops;
 mod pool;
 mod raw_commit;
 mod read_only_pool;
+mod token_loops;
 
 use fence_runtime::{FenceCtx, Work};
 use fence_tests::{jobs::job, owner::Named, servers::TestDb, stepper::Answer};
