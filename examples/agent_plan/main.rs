@@ -35,7 +35,7 @@ async fn main() -> anyhow::Result<()> {
     let stall = Barrier::new(2);
     let first = async {
         match a.run(follow(&task, &old, directory, Some(&stall))).await {
-            Err(error) if error.is_lost() => {
+            Err(error) if error.is_superseded() => {
                 println!("plan 1 has lost the lease, and its result is rejected")
             }
             result => result?,
@@ -56,7 +56,7 @@ async fn main() -> anyhow::Result<()> {
     tokio::try_join!(first, second)?;
 
     match a.run(follow(&task, &old, directory, None)).await {
-        Err(error) if error.is_superseded() => println!("a retry of plan 1 is skipped"),
+        Err(RunError::Superseded(_)) => println!("a retry of plan 1 is skipped"),
         result => result?,
     }
 

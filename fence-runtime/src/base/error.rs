@@ -71,6 +71,8 @@ struct Inner {
     message: String,
     source: Option<sqlx::Error>,
     refusal: Option<Refusal>,
+    /// A newer generation has replaced the run.
+    is_replaced: bool,
 }
 
 /// An error of the kind `Config` that the dashboard or the command handles in its own way.
@@ -92,6 +94,7 @@ impl Error {
             message: message.into(),
             source: None,
             refusal: None,
+            is_replaced: false,
         }))
     }
 
@@ -140,6 +143,15 @@ impl Error {
     pub(crate) fn superseded(mut self, by: i64) -> Self {
         self.0.superseded_by = Some(by);
         self
+    }
+
+    pub(crate) fn replaced(mut self) -> Self {
+        self.0.is_replaced = true;
+        self
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.0.is_replaced
     }
 
     pub(crate) fn of_lease(mut self, name: impl AsRef<str>) -> Self {

@@ -163,10 +163,14 @@ impl<E> RunError<E> {
         )
     }
 
-    /// Returns whether the job was skipped because a higher generation is recorded.
+    /// Returns whether a higher generation has replaced this one, so that a retry would be skipped.
+    /// If the job had started, the error is [`Lost`](Self::Lost), and its earlier commits remain.
     #[must_use]
     pub fn is_superseded(&self) -> bool {
-        matches!(self, Self::Superseded(_))
+        match self {
+            Self::Lost { error, .. } => error.is_replaced(),
+            _ => matches!(self, Self::Superseded(_)),
+        }
     }
 
     /// Returns whether the work was already done.

@@ -64,7 +64,9 @@ impl<'h> Started<'h> {
         self.span.in_scope(|| log::end(run, verdict, error, ending.given_up.is_some()));
         let has_failed = match verdict.work {
             WorkEnd::Failed | WorkEnd::GivenUp(_) => true,
-            WorkEnd::Lost => !run.lease.loss().is_some_and(|loss| loss.is_by_newer_generation()),
+            WorkEnd::Lost => {
+                !matches!(&verdict.report, Report::Lost(loss) if loss.is_by_newer_generation())
+            }
             WorkEnd::Succeeded | WorkEnd::Postponed(_) | WorkEnd::Interrupted => false,
         };
         // Given-up work has one more line to log, and marks the span afterwards.

@@ -67,6 +67,16 @@ impl Loss {
         matches!(self, Self::Outdated | Self::Superseded { by_newer_generation: true, .. })
     }
 
+    /// The same loss, once a newer generation is known to be recorded.
+    pub(crate) fn by_newer_generation(self) -> Self {
+        match self {
+            Self::Superseded { token, holder, .. } if !holder.is_empty() => {
+                Self::Superseded { token, holder, by_newer_generation: true }
+            }
+            _ => Self::Outdated,
+        }
+    }
+
     /// fence has ended the run, although the database would still accept its transactions.
     pub(crate) fn is_deliberate(&self) -> bool {
         matches!(self, Self::Overrun(_) | Self::Stalled { .. } | Self::Unapplied(_))
@@ -93,6 +103,10 @@ impl fmt::Display for Loss {
             Self::Superseded { token, holder, .. } if holder.is_empty() => {
                 write!(f, "superseded by fencing token {token} (revoked)")
             }
+            Self::Superseded { token, holder, by_newer_generation: true } => write!(
+                f,
+                "superseded by a newer generation, with fencing token {token}, held by {holder:?}"
+            ),
             Self::Superseded { token, holder, .. } => {
                 write!(f, "superseded by fencing token {token}, held by {holder:?}")
             }

@@ -3,6 +3,7 @@
 mod cancel;
 mod faults;
 mod race;
+mod replaced;
 mod rules;
 
 use fence_runtime::{Backend, Error, Fence, LeaseName, RunError, TxOptions};
