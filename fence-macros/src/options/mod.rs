@@ -49,6 +49,7 @@ const JOB_OPTIONS: &[&str] = &[
     "required",
     "starts",
     "start_within",
+    "enabled",
     "name",
     "renamed_from",
     "backoff",

@@ -1,6 +1,6 @@
 //! The options for schedules and retries: `cron`, `tz`, `delay`, `catch_up`, `required`, `starts`,
-//! `start_within`, `name`, `renamed_from`, `backoff` and `max_attempts`. The limits are the
-//! runtime's.
+//! `start_within`, `enabled`, `name`, `renamed_from`, `backoff` and `max_attempts`. The limits are
+//! the runtime's.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -36,6 +36,7 @@ pub(crate) struct Policy {
     pub(crate) starts: Option<Expr>,
     pub(crate) start_within: Option<Value<Duration>>,
     pub(crate) delay: Option<Value<Duration>>,
+    pub(crate) enabled: Option<Value<bool>>,
 }
 
 impl Policy {
@@ -70,6 +71,9 @@ impl Policy {
             .and_then(|entry| Value::parse(entry, is_method, errors, start_within));
         let delay = take_with_schedule(options, "delay", errors)
             .and_then(|entry| Value::parse(entry, is_method, errors, quoted_duration));
+        let enabled = options
+            .take("enabled")
+            .and_then(|entry| Value::parse(entry, is_method, errors, enabled));
         Self {
             name,
             renamed_from,
@@ -80,6 +84,7 @@ impl Policy {
             starts,
             start_within,
             delay,
+            enabled,
         }
     }
 
@@ -111,6 +116,7 @@ impl Policy {
             self.starts.as_ref().filter(|value| string(value).is_none()),
             self.start_within.as_ref().and_then(Value::expression),
             self.delay.as_ref().and_then(Value::expression),
+            self.enabled.as_ref().and_then(Value::expression),
             self.catch_up.as_ref().and_then(Value::expression),
             self.backoff.as_ref().and_then(Value::expression),
             self.max_attempts.as_ref().and_then(Value::expression),
@@ -150,6 +156,10 @@ fn take_with_schedule(options: &mut Entries, key: &str, errors: &mut Errors) -> 
     let message = format!("`{key}` requires `cron` or `every`: add one, or remove `{key}`");
     errors.push(&entry.value, message);
     None
+}
+
+fn enabled(value: &Expr) -> Result<bool, String> {
+    boolean(value).ok_or("must be a `bool` without quotes, as in `enabled = config.mail`".into())
 }
 
 fn catch_up(value: &Expr) -> Result<u32, String> {

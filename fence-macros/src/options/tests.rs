@@ -206,6 +206,8 @@ fn mistakes_in_what_is_due_name_their_fix() {
         ("catch_up = -1", "must be an integer from 0 to 100"),
         ("backoff = 30s..1h", "must be a string"),
         ("max_runtime = limit()?", "cannot use `?`"),
+        ("enabled = load()?", "`enabled` cannot use `?`"),
+        ("enabled = \"true\"", "`enabled` must be a `bool` without quotes"),
         ("max_attempts = self.attempts", "cannot use `self`"),
         ("renew = RENEW", "requires `ttl`"),
         ("delay = 120", "must be a duration in quotes"),

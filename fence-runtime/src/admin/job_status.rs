@@ -104,6 +104,7 @@ impl Jobs {
             schedule: None,
             request_id: row.request_id.clone(),
             retired: false,
+            disabled: false,
             running: shown.is_running,
             next_run: None,
             attempts: count(row.attempts),
@@ -197,7 +198,8 @@ impl Jobs {
             cause: latest.and_then(|it| self.pausing(it)).or(cause).map(clean),
             schedule: describe_schedule(job).map(clean),
             request_id: None,
-            retired: job.is_retired(),
+            retired: job.is_retired() && !job.is_disabled(),
+            disabled: job.is_disabled(),
             running: is_running,
             next_run: next_run.filter(|_| has_periods).map(at),
             work_key: attempt.as_ref().map_or(done_key, |it| it.work_key.clone()),
@@ -270,6 +272,7 @@ fn cause(
     let has = |test: fn(&ShownWork) -> bool| latest.is_some_and(test);
     let is_retried = latest.and_then(|it| it.retry_at).is_some_and(|at| at >= clock.overdue_before);
     Some(match &job.error {
+        _ if job.is_disabled() => "disabled: its option `enabled` is false".into(),
         _ if job.is_retired() => "retired: no replica schedules it".into(),
         Some(error) => format!("rejected: {error}"),
         _ if health != Health::Overdue => {

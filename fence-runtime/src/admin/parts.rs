@@ -43,14 +43,17 @@ impl JobSummary {
         split(|health| self.count(health), self.unfinished_leases)
     }
 
-    /// Such as `5 overdue in all`, if some of those leases are in a more urgent part.
+    /// Such as `5 overdue in all`, if some of those leases are in a more urgent part, and
+    /// `disabled on 3`.
     #[doc(hidden)]
     #[must_use]
     pub fn totals(&self) -> Vec<String> {
         let paused = if self.pause.is_some() { 0 } else { self.with_pause };
         let totals = [(self.late, Health::Overdue), (paused, Health::Paused)].into_iter();
         let hidden = totals.filter(|(total, health)| *total > self.count(*health));
-        hidden.map(|(total, health)| format!("{total} {health} in all")).collect()
+        let hidden = hidden.map(|(total, health)| format!("{total} {health} in all"));
+        let disabled = (self.disabled > 0).then(|| format!("disabled on {}", self.disabled));
+        hidden.chain(disabled).collect()
     }
 }
 

@@ -18,8 +18,8 @@ pub enum RunError<E> {
     Contended(Contended),
     /// The job was skipped because its [work](crate::Work) is already done. This is normal.
     Done(Done),
-    /// The job was skipped because its work is not due, as when it is postponed or dismissed.
-    /// Under `repeat`, also because it waits for a retry or is given up.
+    /// The job was skipped because its work is not due, as when it is postponed or dismissed, or
+    /// the job is disabled. Under `repeat`, also because it waits for a retry or is given up.
     NotDue(NotDue),
     /// The job was skipped because a higher [generation](crate::LeaseOptions::generation) is
     /// recorded. A job that is superseded after it has started ends with [`RunError::Lost`]
@@ -123,6 +123,8 @@ pub struct NotDue {
     pub due_in: Option<Duration>,
     /// Whether the current work is given up or dismissed.
     pub is_given_up: bool,
+    /// Whether the job is [turned off](crate::Work::enabled).
+    pub is_disabled: bool,
     /// What the work waits for, and what would start it now.
     pub(crate) advice: Option<String>,
 }
@@ -305,7 +307,11 @@ impl fmt::Display for Done {
 
 impl fmt::Display for NotDue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = if self.is_given_up { "the work is given up" } else { "the job is not due" };
+        let why = match self {
+            Self { is_disabled: true, .. } => "the job is disabled by its option `enabled`",
+            Self { is_given_up: true, .. } => "the work is given up",
+            _ => "the job is not due",
+        };
         write!(f, "lease {:?}: {why}", self.lease)?;
         if let Some(time) = self.due_in {
             write!(f, "; the next run is due in {time:.0?}")?;

@@ -1,5 +1,5 @@
-//! The types that an expression may have as a duration or a count of the attribute. Each trait
-//! looks through references. A value of `None` leaves the option out.
+//! The types that an expression may have as a duration, a count or a flag of the attribute. Each
+//! trait looks through references. A value of `None` leaves the option out.
 
 use std::{
     ops::{Range, RangeInclusive},
@@ -76,6 +76,22 @@ impl Count for u32 {
     }
 }
 
+/// The value of `enabled`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a flag",
+    note = "use a `bool`, or an `Option` of one"
+)]
+pub trait Flag {
+    /// The flag.
+    fn value(&self) -> Option<bool>;
+}
+
+impl Flag for bool {
+    fn value(&self) -> Option<bool> {
+        Some(*self)
+    }
+}
+
 /// The value of `backoff`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a backoff",
@@ -124,4 +140,4 @@ macro_rules! through_references_and_options {
     )+};
 }
 
-through_references_and_options!(Delay: Duration, Count: u32, Backoff: Range<Duration>);
+through_references_and_options!(Delay: Duration, Count: u32, Flag: bool, Backoff: Range<Duration>);

@@ -27,7 +27,7 @@ pub use crate::{
     job::{FencedJob, Start, context::FenceCtx},
     lease::tx::fenced::FencedTx,
     macro_support::{
-        option_values::{Backoff, Count, Delay, Interval, backoff, set},
+        option_values::{Backoff, Count, Delay, Flag, Interval, backoff, set},
         own_token::{admit_token, token},
         pool_write::{Ask, Pass, ask, ask_type},
         raw_handle::{admit, keep, probe},

@@ -52,6 +52,8 @@ pub(super) struct Item<'a> {
     timing: Timing,
     /// When it was first planned with these settings.
     pub(super) listed_at: Option<NonZeroI64>,
+    /// As of its latest plan.
+    pub(super) is_disabled: bool,
     /// Set only during a reload, once the new list is known to have the job.
     is_reloaded: bool,
     /// Its status says that it waits for a slot.
@@ -173,6 +175,7 @@ impl<'a> Catalog<'a> {
                 added_in: self.loaded_in[list],
                 timing,
                 listed_at: None,
+                is_disabled: false,
                 is_reloaded: true,
                 is_delayed: false,
                 memory: None,

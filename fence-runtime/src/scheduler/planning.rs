@@ -1,6 +1,6 @@
 //! Plans a batch of jobs and requests, and turns each plan into an [`Outcome`] for the core.
 
-use std::{num::NonZeroI64, sync::Arc};
+use std::{mem::replace, num::NonZeroI64, sync::Arc};
 
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -15,11 +15,11 @@ use super::{
 use crate::{
     base::error::Error,
     db::Dialect,
-    lease::state::shared::{FenceState, is_contention, is_lost_response},
+    lease::state::shared::{Advice, FenceState, is_contention, is_lost_response},
     work::{
         job_spec::{JobSpec, Scheduling},
         plan::{
-            Plan, Step,
+            Idle, Plan, Step,
             amend::Amendment,
             attempt::Attempt,
             memory::Memory,
@@ -85,10 +85,15 @@ impl<'a> EventLoop<'a> {
         let id = key.job();
         let awaits_lists = !self.catalog.older_lists(&id).is_empty();
         let item = self.catalog.items.get_mut(&id)?;
-        item.listed_at = item.listed_at.or(NonZeroI64::new(self.clock.now().database));
+        let now = NonZeroI64::new(self.clock.now().database);
+        item.listed_at = item.listed_at.or(now);
         let memory = item.memory.take().filter(|_| !is_new && key.request().is_none());
         match item.factory.make(&self.shared, &self.reporting) {
             Ok((mut job, body)) => {
+                // The option can change before a reload notices that.
+                if replace(&mut item.is_disabled, job.policy.is_disabled) != item.is_disabled {
+                    item.listed_at = now;
+                }
                 job.scheduling = Scheduling {
                     request: key.request().cloned(),
                     paused_name: self.polling.paused_name(&id.name),
@@ -152,7 +157,7 @@ impl<'a> EventLoop<'a> {
         if let Some(pass) = &mut self.pass {
             pass.note_due(key, job.due_work(&snapshot, &plan.step));
         }
-        if job.policy.schedule.is_some() {
+        if job.policy.schedule.is_some() && !job.policy.is_disabled {
             self.live_names.note(&key.job(), job.rules(), &snapshot);
         }
         if let Key::Job(id) = key {
@@ -196,6 +201,9 @@ impl<'a> EventLoop<'a> {
     fn note_idle_plan(&mut self, key: &Key, job: &JobSpec, step: Step, snapshot: &Snapshot) {
         let id = key.job();
         let lease = &id.lease;
+        if job.policy.is_disabled && self.shared.warns_of(Advice::Disabled, &id.name) {
+            info!(target: TARGET, %lease, job = &*id.name, "not starting a disabled job");
+        }
         match step {
             Step::Wait { until, .. } | Step::Paused { name: Some(_), until } => {
                 // If the estimate stayed ahead, the key would be planned in a tight loop.
@@ -248,11 +256,17 @@ fn outcome_of(candidate: &Candidate<'_>, snapshot: &Snapshot, step: &Step) -> Ou
             Outcome::JobPaused { name: name.clone(), next_due: *until }
         }
         Step::Paused { name: None, .. } => Outcome::Blocked(Obstacle::Paused),
+        // Another replica may carry it out.
+        Step::Wait { why: Idle::Disabled, .. } if candidate.key.request().is_some() => {
+            Outcome::Blocked(Obstacle::Paused)
+        }
         Step::Start(_) | Step::Confirm if snapshot.is_paused() => {
             Outcome::Blocked(Obstacle::Paused)
         }
         // Also with nothing due: the acquire records the generation, which stops older replicas.
-        _ if has_generation && candidate.is_new => Outcome::TakeOver,
+        _ if has_generation && candidate.is_new && !candidate.job.policy.is_disabled => {
+            Outcome::TakeOver
+        }
         // Only the acquire knows whether the holder has an older generation.
         Step::Start(_) | Step::Confirm if has_generation || !is_held => Outcome::Start,
         Step::Confirm if is_running => Outcome::Held(Obstacle::RunningElsewhere, expiry),

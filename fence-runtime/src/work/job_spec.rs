@@ -20,10 +20,11 @@ use crate::{
         state::{job_names::Neighbour, name_cache::Pinned, shared::FenceState},
     },
     work::plan::{
-        DueWork, Plan, Start, Step,
+        DueWork, Idle, Plan, Start, Step,
         attempt::{Attempt, RowState},
         changes::Changes,
         continuous::plan_continuous,
+        disabled::plan_disabled,
         memory::Memory,
         request::RunRequest,
         rows::{WorkKind, WorkRow},
@@ -166,7 +167,10 @@ impl JobSpec {
     pub(crate) fn plan(&self, snapshot: &mut Snapshot) -> Plan {
         snapshot.paused_name = self.scheduling.paused_name.clone().or(snapshot.paused_name.take());
         let rules = self.rules();
+        let has_row = self.policy.schedule.is_some() || self.policy.is_continuous;
         match (&self.scheduling.request, &self.policy.schedule) {
+            (None, _) if self.policy.is_disabled && has_row => plan_disabled(snapshot, rules),
+            _ if self.policy.is_disabled => Step::Wait { until: None, why: Idle::Disabled }.into(),
             (Some(request), _) => plan_request(snapshot, rules, &request.id),
             (None, Some(schedule)) => plan_schedule(snapshot, rules, schedule),
             (None, None) if self.policy.is_continuous => plan_continuous(snapshot, rules),

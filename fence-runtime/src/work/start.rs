@@ -99,7 +99,13 @@ impl Start<'_> {
     }
 
     async fn try_once(&mut self, floor: i64) -> Result<Result<Holding, Refusal>, Error> {
-        match self.acquisition.record_generation().await? {
+        // A disabled job must not cancel the holder.
+        let generation = if self.job.policy.is_disabled {
+            Generation::Current
+        } else {
+            self.acquisition.record_generation().await?
+        };
+        match generation {
             Generation::Current => {}
             Generation::Supersedes { token } => self.close_attempt(token).await?,
             Generation::Superseded(superseded) => return Ok(Err(Refusal::Superseded(superseded))),
@@ -169,6 +175,7 @@ impl Start<'_> {
                     lease,
                     due_in,
                     is_given_up: false,
+                    is_disabled: false,
                     advice: None,
                 }));
             }
@@ -202,10 +209,18 @@ fn follow(
         Step::Wait { why: Idle::Done(completion), .. } => {
             Err(Refusal::Done { completion, holds_lease: false })
         }
+        Step::Wait { why: Idle::Disabled, .. } => Err(Refusal::NotDue(NotDue {
+            lease: job.name.clone(),
+            due_in: None,
+            is_given_up: false,
+            is_disabled: true,
+            advice: None,
+        })),
         Step::Wait { until, why } => Err(Refusal::NotDue(NotDue {
             lease: job.name.clone(),
             due_in: until.map(|until| Duration::from_micros(until.abs_diff(snapshot.now))),
             is_given_up: why == Idle::GivenUp,
+            is_disabled: false,
             advice: snapshot.advice_on_waiting(job.policy.schedule.is_some(), until),
         })),
     })

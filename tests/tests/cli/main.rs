@@ -12,6 +12,7 @@ mod certificates;
 mod clock;
 mod cron;
 mod dashboard;
+mod disabled;
 mod dismissal;
 mod doctor;
 #[cfg(all(target_os = "linux", feature = "servers"))]

@@ -20,6 +20,7 @@ mod continuous;
 mod crashes;
 mod damage;
 mod delay;
+mod disabled;
 mod dismissal;
 mod documented;
 mod due_counts;

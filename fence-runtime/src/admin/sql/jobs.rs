@@ -2,7 +2,10 @@
 
 use super::{
     Row, Select, Tables, by_key, conflicts, delays, failures,
-    health::{self, Clock, FAILING, GIVEN_UP, IS_RETIRED, OVERDUE, Work, is_shown},
+    health::{
+        self, Clock, FAILING, GIVEN_UP, IS_DISABLED, IS_REMOVED, IS_RETIRED, OVERDUE, Work,
+        is_shown,
+    },
     look_up,
     status::NameFilter,
     unfinished::Filter,
@@ -19,6 +22,7 @@ pub(crate) struct JobPart {
     /// Without the rows that only report an invalid job.
     pub(crate) valid_schedules: u64,
     pub(crate) retired: u64,
+    pub(crate) disabled: u64,
     pub(crate) with_pause: u64,
     pub(crate) late: u64,
     pub(crate) unfinished: u64,
@@ -39,7 +43,7 @@ pub(crate) struct JobPart {
 
 const COLUMNS: &str = "health leases schedules retired with_pause late unfinished open_work \
                        valid_schedules conflicts requests requested_at next_at succeeded_at \
-                       unfinished_leases due_since failed_at";
+                       unfinished_leases due_since failed_at disabled";
 
 fn select(dialect: Dialect, job: &str, known: &[(&str, &str)], rest: &str) -> Select<JobPart> {
     let value = |name: &str| known.iter().find(|it| it.0 == name).map_or("NULL", |it| it.1);
@@ -58,6 +62,7 @@ fn decode(row: &Row) -> Result<JobPart, sqlx::Error> {
         schedules: count("schedules")?,
         valid_schedules: count("valid_schedules")?,
         retired: count("retired")?,
+        disabled: count("disabled")?,
         with_pause: count("with_pause")?,
         late: count("late")?,
         unfinished: count("unfinished")?,
@@ -95,7 +100,8 @@ pub(crate) fn parts(
                 "conflicts",
                 &format!("COUNT(CASE WHEN NOT {IS_RETIRED} AND {has_conflict} THEN 1 END)"),
             ),
-            ("retired", &format!("COUNT(CASE WHEN {IS_RETIRED} THEN 1 END)")),
+            ("retired", &format!("COUNT(CASE WHEN {IS_REMOVED} THEN 1 END)")),
+            ("disabled", &format!("COUNT(CASE WHEN {IS_DISABLED} THEN 1 END)")),
             ("next_at", &format!("MIN(CASE WHEN s.state = 'active' THEN {} END)", next_run(clock))),
             ("due_since", &format!("MIN({})", health::age::next_period_since(clock))),
             (

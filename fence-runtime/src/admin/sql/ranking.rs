@@ -2,7 +2,7 @@
 
 use super::{
     Select, Tables,
-    health::{self, Clock, IS_RETIRED, OK, Work, is_shown},
+    health::{self, Clock, IS_DISABLED, IS_REMOVED, IS_RETIRED, OK, Work, is_shown},
     join,
     status::{NameFilter, is_used, with_paused_job},
 };
@@ -196,6 +196,7 @@ pub(crate) struct ByJobs {
     /// They have a paused job, and are not in [`LeaseCount::paused`].
     pub(crate) paused: u64,
     pub(crate) retired: u64,
+    pub(crate) disabled: u64,
 }
 
 pub(crate) fn by_jobs(tables: &Tables, clock: &Clock, filter: &NameFilter) -> Select<ByJobs> {
@@ -207,7 +208,13 @@ pub(crate) fn by_jobs(tables: &Tables, clock: &Clock, filter: &NameFilter) -> Se
     let unused = format!(
         "{count}{lease} WHERE s.succeeded_at IS NULL AND {matches} AND {is_used} IS NOT TRUE"
     );
-    let retired = format!("{count} WHERE {IS_RETIRED} AND {matches}");
+    // One pass counts both.
+    let idle = format!(
+        "SELECT COUNT(DISTINCT CASE WHEN {IS_REMOVED} THEN s.lease_name END) AS retired, \
+            COUNT(DISTINCT CASE WHEN {IS_DISABLED} THEN s.lease_name END) AS disabled \
+         FROM {} s WHERE {IS_RETIRED} AND {matches}",
+        tables.schedules()
+    );
     let paused = match with_paused_job(tables, clock) {
         Some(leases) => format!(
             "SELECT COUNT(CASE WHEN {is_used} AND NOT ({}) THEN 1 END) \
@@ -217,12 +224,13 @@ pub(crate) fn by_jobs(tables: &Tables, clock: &Clock, filter: &NameFilter) -> Se
         None => tables.dialect.to_integer("0"),
     };
     Select {
-        sql: format!("SELECT ({unused}) AS unused, ({paused}) AS paused, ({retired}) AS retired"),
+        sql: format!("SELECT ({unused}) AS unused, ({paused}) AS paused, i.* FROM ({idle}) i"),
         decode: |row| {
             Ok(ByJobs {
                 unused: row.count("unused")?,
                 paused: row.count("paused")?,
                 retired: row.count("retired")?,
+                disabled: row.count("disabled")?,
             })
         },
     }

@@ -4,7 +4,7 @@ use super::{
     Select, Tables, Write,
     actions::{self, Action},
     any_of, delays,
-    health::{self, Clock, IS_RETIRED, is_shown},
+    health::{self, Clock, IS_REMOVED, is_shown},
     join, keys,
     unfinished::Filter,
 };
@@ -43,7 +43,7 @@ pub(crate) fn unretired(
     let is_optional = format!("w.schedule_id IS NULL AND w.required = 0 AND {}", is_shown(tables));
     let sql = format!(
         "{} UNION {} ORDER BY 1, 2 LIMIT {limit}",
-        page("s", format!("{} s", tables.schedules()), &format!("NOT {IS_RETIRED}")),
+        page("s", format!("{} s", tables.schedules()), &format!("NOT {IS_REMOVED}")),
         page("w", health::work(tables, clock), &is_optional)
     );
     Select { sql, decode: |row| Ok((row.text("lease_name")?, row.text("job")?)) }

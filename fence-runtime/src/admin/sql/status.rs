@@ -4,7 +4,7 @@ use std::iter::once;
 
 use super::{
     Row, Select, Syntax, Tables, any_of, by_key, delays,
-    health::{self, Clock, IS_RETIRED, Work, is_shown},
+    health::{self, Clock, IS_REMOVED, IS_RETIRED, Work, is_shown},
     join, keys, starts_with, up_to_prefix,
 };
 use crate::{
@@ -94,7 +94,7 @@ impl NameFilter {
         }));
         sets.extend(
             self.has_retired_job
-                .then(|| format!("SELECT lease_name FROM {schedules} s WHERE {IS_RETIRED}")),
+                .then(|| format!("SELECT lease_name FROM {schedules} s WHERE {IS_REMOVED}")),
         );
         sql.extend(
             sets.iter().map(|set| format!(" AND {column} IN (SELECT lease_name FROM ({set}) p)")),

@@ -285,6 +285,8 @@ named! {
         /// The work has the cause [`Conflict`](UnfinishedCause::Conflict). No retry is stored,
         /// because it could continue the steps of the other job.
         Conflict = "conflict",
+        /// The job is [turned off](crate::Work::enabled) on this lease. No retry is stored.
+        Disabled = "disabled",
     }
 }
 
@@ -300,6 +302,7 @@ impl Obstacle {
         match self {
             Self::Once => "must be started by the service, with `run`: no scheduler has it",
             Self::Retired => "cannot be retried: the job is retired. Schedule it again first",
+            Self::Disabled => "cannot be retried: the job is disabled. Enable it first",
             Self::Rejected => "must wait: the job is rejected as invalid. Fix its options",
             Self::NoScheduler => "must wait: no scheduler has the job. Add it to one",
             Self::Paused => "must wait: the job or its lease is paused. Resume it",

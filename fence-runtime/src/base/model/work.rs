@@ -37,6 +37,7 @@ pub struct Work {
     delay: Option<Duration>,
     start_within: Option<Duration>,
     is_continuous: bool,
+    is_disabled: bool,
     /// Whether the job calls `ctx.period()`. `None`: code that the macro does not see may do so.
     reads_period: Option<bool>,
 }
@@ -71,6 +72,7 @@ impl Work {
             delay: None,
             start_within: None,
             is_continuous: false,
+            is_disabled: false,
             reads_period: None,
         }
     }
@@ -175,6 +177,13 @@ impl Work {
     #[must_use]
     pub fn start_within(mut self, delay: impl Into<Option<Duration>>) -> Self {
         self.start_within = delay.into();
+        self
+    }
+
+    #[doc = page!("api/Work.enabled")]
+    #[must_use]
+    pub const fn enabled(mut self, is_enabled: bool) -> Self {
+        self.is_disabled = !is_enabled;
         self
     }
 
@@ -297,6 +306,7 @@ impl Work {
             start_within,
             has_unique_name,
             is_continuous,
+            is_disabled: self.is_disabled,
             fixed_period,
         })
     }
@@ -421,6 +431,7 @@ pub(crate) struct Policy {
     /// Its schedule or its retries are found by its name, so no other job on its lease may have it.
     pub(crate) has_unique_name: bool,
     pub(crate) is_continuous: bool,
+    pub(crate) is_disabled: bool,
     /// Set by the test kit. The work is then a `once` key without a schedule.
     pub(crate) fixed_period: Option<Period>,
 }
@@ -428,7 +439,7 @@ pub(crate) struct Policy {
 impl Policy {
     /// Whether a run is planned from the job's rows, before it acquires the lease.
     pub(crate) fn is_planned(&self) -> bool {
-        self.has_unique_name || self.required
+        self.has_unique_name || self.required || self.is_disabled
     }
 }
 

@@ -73,7 +73,8 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
             p.callout.bad #rejected { (cause) }
         }
         @if !periods.periods.is_empty() {
-            (periods::section(view, job, periods, summary.map_or(0, |it| it.leases - it.retired)))
+            @let active = summary.map_or(0, |it| it.leases - it.retired - it.disabled);
+            (periods::section(view, job, periods, active))
         }
         @if work.total > 0 || view.link.key.is_some() { (unfinished(view, job, facts)) }
         @if facts.failing > 0 { (failing(view, job, facts)) }

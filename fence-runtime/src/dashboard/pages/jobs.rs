@@ -48,6 +48,9 @@ pub(super) fn badge(job: &JobSummary) -> Markup {
     if job.is_retired() && job.health == Health::Ok {
         return html! { span.badge.plain { "Retired" } };
     }
+    if job.is_disabled() && job.health == Health::Ok {
+        return html! { span.badge.plain { "Disabled" } };
+    }
     health_badge(job.health, job.health.word(job.unfinished))
 }
 

@@ -118,6 +118,7 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
         tr id=(Link { key, ..Link::job(&job.job) }) {
             td.state {
                 @if job.retired { span.badge.plain { "Retired" } }
+                @else if job.disabled { span.badge.plain { "Disabled" } }
                 @else { (health_badge(job.health, job.health.word(job.unfinished))) }
             }
             td {

@@ -221,7 +221,7 @@ impl View<'_> {
 
 /// Whether the job accepts triggers and reruns.
 pub(super) fn is_scheduled(job: &JobStatus) -> bool {
-    job.schedule.is_some() && !job.retired
+    job.schedule.is_some() && !job.retired && !job.disabled
 }
 
 /// The attempt that has failed last, and when the job runs again.
@@ -242,7 +242,7 @@ pub(super) fn is_unfinished_period(row: &JobStatus) -> bool {
 pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
     let limit = job.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     match (&job.last_error, &job.given_up) {
-        _ if job.retired => None,
+        _ if job.retired || job.disabled => None,
         (error, _) if job.cause.is_some() => {
             let error = error.as_deref().filter(|_| job.attempts > 0).map(explain);
             let error = error.map(|it| format!(". Attempt {}{limit} {it}", job.attempts));

@@ -78,6 +78,7 @@ pub(crate) struct FenceState {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Advice {
     LateRename,
+    Disabled,
     EarlierHolder,
     DoneItems { list: usize },
 }

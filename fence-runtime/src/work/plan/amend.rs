@@ -149,6 +149,9 @@ fn repair(calendar: &mut Calendar<'_>) {
 fn leave(calendar: &mut Calendar<'_>, changes: &mut Changes) {
     let (snapshot, now) = (calendar.snapshot, calendar.now);
     let row = &mut calendar.row;
+    if row.is_disabled() {
+        row.delay = None;
+    }
     // Without a schedule, no periods can be listed. So it stays until an operator retires it.
     if row.required && row.schedule.is_none() && row.state == JobState::Rejected {
         let error = row.error.as_deref().unwrap_or_default().trim_start_matches(NEVER_RAN);

@@ -8,6 +8,7 @@
 //! | [`schedule`], [`unit`], [`continuous`] | which work starts, and which is passed over |
 //! | [`delay`], [`commit_wait`] | which periods wait after their end |
 //! | [`retirement`] | what a retired job owes when it returns |
+//! | [`disabled`] | when a job that is turned off is stored as such |
 //! | [`conflict`] | what shows that two jobs take each other's periods |
 //! | [`effects`] | which of an operator's actions has an effect in which phase |
 //! | [`memory`], [`on_track`], [`backlog`] | what a scheduler remembers in place of a read |
@@ -30,6 +31,7 @@ pub(crate) mod conflict;
 pub(crate) mod continuous;
 pub(crate) mod damage;
 mod delay;
+pub(crate) mod disabled;
 mod edit;
 pub(crate) mod effects;
 mod first_period;
@@ -113,6 +115,7 @@ pub(crate) enum Idle {
     NotDue,
     Done(Completion),
     GivenUp,
+    Disabled,
 }
 
 impl From<Step> for Plan {

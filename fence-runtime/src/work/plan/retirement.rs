@@ -3,7 +3,7 @@
 //! | it was retired | the time until its return |
 //! |---|---|
 //! | by its scheduler, or by a name that it no longer has | is downtime: caught up or missed |
-//! | by `retire LEASE`, or it is not required | is a gap, and not owed |
+//! | by `retire LEASE` or `enabled`, or it is not required | is a gap, and not owed |
 //! | by `retire --job` on all leases | is listed, and runs only after a retry with its key |
 //! | by `retire LEASE`, and it returns with a new `starts` | is listed likewise, from `starts` on |
 //!
@@ -48,9 +48,18 @@ impl Calendar<'_> {
         is_new && self.is_required() && row.is_retired_by_operator() && row.retired_name.is_none()
     }
 
+    pub(super) fn was_disabled(&self) -> bool {
+        self.snapshot.schedule.as_ref().is_some_and(ScheduleRow::is_disabled)
+    }
+
     /// Monitors the job again. A replica has had it since `returned_at`.
     pub(super) fn revive(&mut self, returned_at: i64) {
         let returned_at = returned_at.min(self.now + 1);
+        if self.was_disabled() {
+            self.row.revive(returned_at, self.now);
+            self.row.retired_at = None;
+            return;
+        }
         let was_retired_by_operator = self.row.is_retired_by_operator();
         let is_owed = self.owes_its_absence() || self.has_new_start();
         let resumed_at = match self.row.parsed().filter(|_| is_owed) {

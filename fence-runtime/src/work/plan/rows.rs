@@ -59,6 +59,8 @@ stored!(SpanKind { Gap = "gap", Assigned = "assigned", Missed = "missed", Early 
 
 /// The `schedule` of a continuous job.
 pub(crate) const CONTINUOUS: &str = "continuous";
+/// The `delay` of a retired job that is only turned off. Any plan that revives it clears that.
+pub(crate) const DISABLED: &str = "disabled";
 /// The `version` of a row that is not stored yet.
 pub(crate) const NEW: i64 = 0;
 
@@ -214,6 +216,11 @@ impl ScheduleRow {
 
     pub(crate) fn is_continuous(&self) -> bool {
         self.schedule.as_deref() == Some(CONTINUOUS)
+    }
+
+    /// A replica has the job with `enabled = false`. It then also counts as retired.
+    pub(crate) fn is_disabled(&self) -> bool {
+        self.state == JobState::Retired && self.delay.as_deref() == Some(DISABLED)
     }
 
     /// No replica is expected to run the job.

@@ -189,7 +189,14 @@ fn advance(calendar: &mut Calendar<'_>, rules: Rules<'_>, schedule: &Schedule) {
     let current = schedule.interval().and_then(|_| schedule.latest(now));
     let start = current.as_ref().map_or(now, |it| it.at - 1);
     calendar.find_first_period(rules, schedule);
-    let returned_at = rules.listed_at.unwrap_or_else(|| return_by_run(calendar, schedule, start));
+    let returned_at = match rules.listed_at {
+        // Each call of `run_due` lists the job anew, even if it was never disabled there.
+        Some(_) if calendar.was_disabled() && !rules.is_standing() => {
+            return_by_run(calendar, schedule, now)
+        }
+        Some(listed_at) => listed_at,
+        None => return_by_run(calendar, schedule, start),
+    };
     calendar.revive(returned_at);
     calendar.switch_to(schedule, rules.listed_at.map_or(now, |at| at.min(now)), window);
 
@@ -353,7 +360,8 @@ fn objection(
     if row.continues_its_steps(delay) {
         return None;
     }
-    if row.attempts == 0 && Some(times.at) < job.resumed_at {
+    // What is still open was due before the job was disabled, or was running when it was retired.
+    if row.attempts == 0 && !row.is_open() && Some(times.at) < job.resumed_at {
         return Some((Retired, "an operator had retired the job".into()));
     }
     let is_next_due = times.next + delay <= now;

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use fence_runtime::{
+    Error, Work,
     admin::{Obstacle, Selector},
     dashboard::Dashboard,
 };
-use fence_tests::{conformance, rows, servers::TestDb};
+use fence_tests::{conformance, jobs::job, rows, servers::TestDb};
 
 use super::client::{Form, add_overdue_job, add_unfinished, get, post, send, with_leases};
 
@@ -21,6 +22,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     the_gauges_need_no_replica,
     failing_work_has_an_age_and_a_retry,
     a_paused_job_without_work_has_its_gauge,
+    a_disabled_job_has_a_badge_and_a_gauge_but_no_trigger,
     a_trigger_during_a_triggered_run_says_that_none_follows,
 }
 
@@ -197,6 +199,20 @@ async fn a_paused_job_without_work_has_its_gauge<D: TestDb>(db: D) {
     admin.resume_all("why").await.unwrap();
     admin.pause_unknown_job("pay", "why").await.unwrap();
     get(&app, "/metrics").await.shows(200, &["fence_job_paused{job_name=\"pay\"} 1\n"]);
+}
+
+async fn a_disabled_job_has_a_badge_and_a_gauge_but_no_trigger<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &[]).await;
+    let work = Work::cron("0 2 * * *", "UTC").name("bill").required(true).enabled(false);
+    let bill = || job("a", |_| Box::pin(async { Ok::<_, Error>(()) })).work(work.clone());
+    db.fence().await.scheduler().job(bill).run_due().await.unwrap();
+
+    for page in ["/", "/?job=bill", "/?lease=a"] {
+        get(&app, page).await.shows(200, &["Disabled"]).lacks("Retired").lacks("action=trigger");
+    }
+    let gauges = ["operator{job_name=\"bill\"} 0\n", "fence_job_disabled{job_name=\"bill\"} 1\n"];
+    let metrics = Dashboard::new(db.fence().await.admin()).metrics_router();
+    get(&metrics, "/metrics").await.shows(200, &gauges);
 }
 
 async fn a_trigger_during_a_triggered_run_says_that_none_follows<D: TestDb>(db: D) {

@@ -66,7 +66,12 @@ const PAUSED: u8 = Health::Paused as u8;
 const RUNNING: u8 = Health::Running as u8;
 pub(super) const OK: u8 = Health::Ok as u8;
 
+/// No replica is expected to run `s`, which includes a disabled job.
 pub(super) const IS_RETIRED: &str = "s.state IN ('left', 'retired')";
+pub(super) const IS_DISABLED: &str = "(s.state = 'retired' AND s.delay = 'disabled')";
+/// It is retired, and not only disabled. Reports call only these jobs retired.
+pub(super) const IS_REMOVED: &str =
+    "(s.state = 'left' OR s.state = 'retired' AND COALESCE(s.delay, '') <> 'disabled')";
 
 pub(super) fn decode(row: &Row) -> Result<Health, sqlx::Error> {
     let rank = row.int("health")?;

@@ -1,6 +1,6 @@
 //! Why no scheduler would carry out a request for a schedule row `s` or a work row `w`.
 
-use super::{Clock, IS_RETIRED, is_paused};
+use super::{Clock, IS_DISABLED, IS_RETIRED, is_paused};
 use crate::{
     base::model::status_names::Obstacle,
     db::{Row, Tables},
@@ -8,11 +8,12 @@ use crate::{
 
 /// The [`Obstacle`] to requests for `s`, or -1.
 pub(crate) fn schedule_obstacle(tables: &Tables, clock: &Clock) -> String {
-    use Obstacle::{NoScheduler, Paused, Rejected, Retired};
-    let [retired, rejected, direct, paused] =
-        [Retired, Rejected, NoScheduler, Paused].map(|it| it as u8);
+    use Obstacle::{Disabled, NoScheduler, Paused, Rejected, Retired};
+    let [disabled, retired, rejected, direct, paused] =
+        [Disabled, Retired, Rejected, NoScheduler, Paused].map(|it| it as u8);
     format!(
-        "CASE WHEN s.state IS NULL OR {IS_RETIRED} THEN {retired} \
+        "CASE WHEN {IS_DISABLED} THEN {disabled} \
+         WHEN s.state IS NULL OR {IS_RETIRED} THEN {retired} \
          WHEN s.state <> 'active' THEN {rejected} WHEN s.has_scheduler = 0 THEN {direct} \
          WHEN {} THEN {paused} ELSE -1 END",
         is_paused(tables, clock, "s")

@@ -340,6 +340,7 @@ fn describe(step: &Step) -> Option<String> {
         Step::AwaitLists => "waits for the lists".into(),
         Step::Fail(error) => format!("fails with {:?}", error.kind()),
         Step::NameInUse(_) => "is rejected".into(),
+        Step::Wait { why: Idle::Disabled, .. } => "is disabled".into(),
         Step::Again | Step::ReadDetails => return None,
     })
 }
