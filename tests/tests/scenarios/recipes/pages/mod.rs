@@ -4,9 +4,15 @@
 #[cfg(feature = "servers")]
 mod calls;
 #[cfg(feature = "servers")]
+mod claim_and_send;
+#[cfg(feature = "servers")]
 mod collector;
 #[cfg(feature = "servers")]
 mod fenced_pool;
+#[cfg(feature = "servers")]
+mod heavy_jobs;
+#[cfg(feature = "servers")]
+mod newsletter;
 #[cfg(feature = "servers")]
 mod once;
 mod operator;
@@ -18,6 +24,8 @@ mod period;
 mod poller;
 #[cfg(feature = "servers")]
 mod readme;
+#[cfg(feature = "servers")]
+mod saved_plan;
 mod scheduled;
 #[cfg(feature = "servers")]
 mod sweep;
