@@ -4,6 +4,28 @@ use async_trait::async_trait;
 
 use super::{Conn, Sql, Tables};
 
+/// The value of [`Migrations::migrations`] for the files in one database's folder.
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+macro_rules! numbered {
+    ($folder:literal) => {
+        &[
+            (1, "leases", include_str!(concat!($folder, "/0001_leases.sql"))),
+            (2, "receipts", include_str!(concat!($folder, "/0002_receipts.sql"))),
+            (3, "done", include_str!(concat!($folder, "/0003_done.sql"))),
+            (4, "format", include_str!(concat!($folder, "/0004_format.sql"))),
+            (5, "generations", include_str!(concat!($folder, "/0005_generations.sql"))),
+            (6, "schedules", include_str!(concat!($folder, "/0006_schedules.sql"))),
+            (7, "steps", include_str!(concat!($folder, "/0007_steps.sql"))),
+            (8, "work", include_str!(concat!($folder, "/0008_work.sql"))),
+            (9, "live_names", include_str!(concat!($folder, "/0009_live_names.sql"))),
+            (10, "delays", include_str!(concat!($folder, "/0010_delays.sql"))),
+            (11, "period_readers", include_str!(concat!($folder, "/0011_period_readers.sql"))),
+        ]
+    };
+}
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub(super) use numbered;
+
 /// An optional routine that this login cannot call.
 pub struct UnusableRoutine {
     pub(crate) name: String,

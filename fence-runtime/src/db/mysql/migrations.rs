@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
 use super::{
-    super::{Conn, Migrations, Tables, UnusableRoutine, tables::quoted_parts},
+    super::{
+        Conn, Migrations, Tables, UnusableRoutine, migrations::numbered, tables::quoted_parts,
+    },
     My,
     errors::{DENIED, ROUTINE_DENIED, number_of},
     routines::first_unusable,
@@ -18,23 +20,7 @@ const STATEMENT_TIMEOUT: &str = "/*!80000 max_execution_time*//*M!100600 max_sta
 #[async_trait]
 impl Migrations for My {
     fn migrations(&self) -> &'static [(i64, &'static str, &'static str)] {
-        &[
-            (1, "leases", include_str!("../../../migrations/mysql/0001_leases.sql")),
-            (2, "receipts", include_str!("../../../migrations/mysql/0002_receipts.sql")),
-            (3, "done", include_str!("../../../migrations/mysql/0003_done.sql")),
-            (4, "format", include_str!("../../../migrations/mysql/0004_format.sql")),
-            (5, "generations", include_str!("../../../migrations/mysql/0005_generations.sql")),
-            (6, "schedules", include_str!("../../../migrations/mysql/0006_schedules.sql")),
-            (7, "steps", include_str!("../../../migrations/mysql/0007_steps.sql")),
-            (8, "work", include_str!("../../../migrations/mysql/0008_work.sql")),
-            (9, "live_names", include_str!("../../../migrations/mysql/0009_live_names.sql")),
-            (10, "delays", include_str!("../../../migrations/mysql/0010_delays.sql")),
-            (
-                11,
-                "period_readers",
-                include_str!("../../../migrations/mysql/0011_period_readers.sql"),
-            ),
-        ]
+        numbered!("../../../migrations/mysql")
     }
 
     fn format_1_upgrade(&self) -> &'static str {

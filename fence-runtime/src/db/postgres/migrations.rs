@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::{
-    super::{Conn, Migrations, Tables},
+    super::{Conn, Migrations, Tables, migrations::numbered},
     Pg,
     errors::{NO_PRIVILEGE, code_of},
     routines, text,
@@ -13,23 +13,7 @@ use super::{
 #[async_trait]
 impl Migrations for Pg {
     fn migrations(&self) -> &'static [(i64, &'static str, &'static str)] {
-        &[
-            (1, "leases", include_str!("../../../migrations/postgres/0001_leases.sql")),
-            (2, "receipts", include_str!("../../../migrations/postgres/0002_receipts.sql")),
-            (3, "done", include_str!("../../../migrations/postgres/0003_done.sql")),
-            (4, "format", include_str!("../../../migrations/postgres/0004_format.sql")),
-            (5, "generations", include_str!("../../../migrations/postgres/0005_generations.sql")),
-            (6, "schedules", include_str!("../../../migrations/postgres/0006_schedules.sql")),
-            (7, "steps", include_str!("../../../migrations/postgres/0007_steps.sql")),
-            (8, "work", include_str!("../../../migrations/postgres/0008_work.sql")),
-            (9, "live_names", include_str!("../../../migrations/postgres/0009_live_names.sql")),
-            (10, "delays", include_str!("../../../migrations/postgres/0010_delays.sql")),
-            (
-                11,
-                "period_readers",
-                include_str!("../../../migrations/postgres/0011_period_readers.sql"),
-            ),
-        ]
+        numbered!("../../../migrations/postgres")
     }
 
     fn format_1_upgrade(&self) -> &'static str {

@@ -4,30 +4,14 @@
 use async_trait::async_trait;
 
 use super::{
-    super::{Conn, Migrations, Tables},
+    super::{Conn, Migrations, Tables, migrations::numbered},
     Lite,
 };
 
 #[async_trait]
 impl Migrations for Lite {
     fn migrations(&self) -> &'static [(i64, &'static str, &'static str)] {
-        &[
-            (1, "leases", include_str!("../../../migrations/sqlite/0001_leases.sql")),
-            (2, "receipts", include_str!("../../../migrations/sqlite/0002_receipts.sql")),
-            (3, "done", include_str!("../../../migrations/sqlite/0003_done.sql")),
-            (4, "format", include_str!("../../../migrations/sqlite/0004_format.sql")),
-            (5, "generations", include_str!("../../../migrations/sqlite/0005_generations.sql")),
-            (6, "schedules", include_str!("../../../migrations/sqlite/0006_schedules.sql")),
-            (7, "steps", include_str!("../../../migrations/sqlite/0007_steps.sql")),
-            (8, "work", include_str!("../../../migrations/sqlite/0008_work.sql")),
-            (9, "live_names", include_str!("../../../migrations/sqlite/0009_live_names.sql")),
-            (10, "delays", include_str!("../../../migrations/sqlite/0010_delays.sql")),
-            (
-                11,
-                "period_readers",
-                include_str!("../../../migrations/sqlite/0011_period_readers.sql"),
-            ),
-        ]
+        numbered!("../../../migrations/sqlite")
     }
 
     fn format_1_upgrade(&self) -> &'static str {
