@@ -23,6 +23,19 @@ impl Column {
             _ => wanted == found,
         })
     }
+
+    /// The type with which PostgreSQL or SQLite adds it to a lease table that has rows.
+    pub(super) fn added(&self, default_time: &str) -> String {
+        let wants = self.types[0];
+        match self.name {
+            "lease_name" | "owner_token" | "fence_token" | "leased_until" => {
+                format!("{wants} NOT NULL")
+            }
+            "holder" => format!("{wants} NOT NULL DEFAULT ''"),
+            "acquired_at" | "renewed_at" => format!("{wants} NOT NULL DEFAULT {default_time}"),
+            _ => wants.to_owned(),
+        }
+    }
 }
 
 /// The name and the length of a type such as `varchar(255)`.
@@ -39,11 +52,20 @@ pub(super) fn wrong(what: impl Into<String>) -> Error {
     Error::new(ErrorKind::Schema, what)
 }
 
+pub(super) fn not_verified(error: sqlx::Error) -> Error {
+    Error::database("could not verify the lease table", error)
+}
+
 pub(super) fn missing_table(table: &str, fix: &str) -> Error {
     wrong(format!("there is no table {table}: {fix}"))
 }
 
-pub(super) fn missing_column(table: &str, column: &str, fix: &str) -> Error {
+pub(super) fn invalid_table(table: &str, cause: sqlx::Error) -> Error {
+    wrong(format!("table {table} is missing or invalid: {MIGRATE}")).because(cause)
+}
+
+pub(super) fn missing_column(table: &str, column: &str, definition: &str) -> Error {
+    let fix = format!("ALTER TABLE {table} ADD COLUMN {column} {definition}");
     wrong(format!("table {table} has no column {column}: run `{fix}`"))
 }
 

@@ -183,3 +183,10 @@ pub(super) fn quoted_parts(table: &str) -> (String, String) {
     let (schema, name) = table.split_once("`.").unwrap_or(("", table));
     (format!("'{}'", schema.trim_start_matches('`')), format!("'{name}'"))
 }
+
+/// Matches a table's rows in `information_schema`, by its full name.
+#[cfg(feature = "mysql")]
+pub(super) fn is_table(table: &str) -> String {
+    let (schema, name) = quoted_parts(table);
+    format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {name}")
+}

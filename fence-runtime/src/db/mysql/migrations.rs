@@ -6,9 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
 use super::{
-    super::{
-        Conn, Migrations, Tables, UnusableRoutine, migrations::numbered, tables::quoted_parts,
-    },
+    super::{Conn, Migrations, Tables, UnusableRoutine, migrations::numbered, tables::is_table},
     My,
     errors::{DENIED, ROUTINE_DENIED, number_of},
     routines::first_unusable,
@@ -87,10 +85,9 @@ impl Migrations for My {
         column: &str,
     ) -> Result<bool, sqlx::Error> {
         let conn = conn.typed::<Self>();
-        let (schema, table) = quoted_parts(&tables.name(table));
+        let is_table = is_table(&tables.name(table));
         let sql = format!(
-            "SELECT 1 FROM information_schema.COLUMNS \
-             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table} AND COLUMN_NAME = '{column}'"
+            "SELECT 1 FROM information_schema.COLUMNS WHERE {is_table} AND COLUMN_NAME = '{column}'"
         );
         Ok(!conn.fetch_all(AssertSqlSafe(sql)).await?.is_empty())
     }
@@ -101,10 +98,9 @@ impl Migrations for My {
         tables: &Tables,
     ) -> Result<Option<String>, sqlx::Error> {
         let conn = conn.typed::<Self>();
-        let (schema, table) = quoted_parts(&tables.done());
+        let is_table = is_table(&tables.done());
         let sql = format!(
-            "SELECT COALESCE(TABLE_COMMENT, '') FROM information_schema.TABLES \
-             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table}"
+            "SELECT COALESCE(TABLE_COMMENT, '') FROM information_schema.TABLES WHERE {is_table}"
         );
         let Some(row) = conn.fetch_all(AssertSqlSafe(sql)).await?.pop() else { return Ok(None) };
         Ok(Some(String::from_utf8_lossy(row.try_get_unchecked(0)?).into_owned()))

@@ -7,7 +7,7 @@ use super::{
     super::{
         Client, Conn, Migrations, Probe, Tables, fetch, hex,
         probe::{HOME, Place},
-        tables::quoted_parts,
+        tables::is_table,
     },
     My,
     errors::number_of,
@@ -88,10 +88,9 @@ impl Probe for My {
     }
 
     async fn mark_leases(&self, conn: &mut Conn, tables: &Tables) -> Result<(), sqlx::Error> {
-        let (schema, leases) = quoted_parts(&tables.leases());
+        let is_leases = is_table(&tables.leases());
         let is_unmarked = format!(
-            "SELECT 1 FROM information_schema.TABLES \
-             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {leases} AND TABLE_COMMENT = ''"
+            "SELECT 1 FROM information_schema.TABLES WHERE {is_leases} AND TABLE_COMMENT = ''"
         );
         if self.has_column(conn, tables, HOME, "id").await?
             && !fetch(conn, &is_unmarked).await?.is_empty()

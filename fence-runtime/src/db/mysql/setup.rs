@@ -13,10 +13,11 @@ use super::{
         objects::LEASES,
         protect::identifier,
         schema_errors::{
-            Column, MIGRATE, column, missing_column, missing_table, wrong, wrong_column,
+            Column, MIGRATE, column, invalid_table, missing_column, missing_table, not_verified,
+            wrong, wrong_column,
         },
         setup::records,
-        tables::quoted_parts,
+        tables::{is_table, quoted_parts},
     },
     My, READ_ONLY,
     errors::{NO_SUCH_KEY, number_of},
@@ -40,19 +41,18 @@ impl Setup for My {
         tables.is_mariadb.store(is_mariadb, Relaxed);
         Format::read(conn, tables).await.map_err(not_verified)?.verify(tables)?;
         let name = tables.leases();
-        let table = quoted_parts(&name);
         let visible = self.relations(conn, tables).await.map_err(not_verified)?;
         if !visible.iter().any(|it| it == LEASES) {
             return Ok(());
         }
-        engine(conn, &name, &table, problems).await?;
-        columns(conn, &name, &table, problems).await?;
-        keys(conn, &name, &table, is_mariadb, problems).await?;
+        engine(conn, &name, problems).await?;
+        columns(conn, &name, problems).await?;
+        keys(conn, &name, is_mariadb, problems).await?;
         // This precedes the check of privileges, whose EXPLAIN INSERT into a view fails with an
         // internal error on MySQL 9.7.
         for (record, ..) in records(tables) {
             if visible.iter().any(|it| tables.name(it) == record) {
-                engine(conn, &record, &quoted_parts(&record), problems).await?;
+                engine(conn, &record, problems).await?;
             }
         }
         Ok(())
@@ -86,10 +86,6 @@ impl Setup for My {
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
         Ok(format!("{}@{}", identifier('`', user), identifier('`', host)))
     }
-}
-
-fn not_verified(error: sqlx::Error) -> Error {
-    Error::database("could not verify the lease table", error)
 }
 
 const COLUMNS: [Column; 12] = [
@@ -178,21 +174,17 @@ async fn one_writer(conn: &mut MySqlConnection) -> Result<(), Error> {
     )))
 }
 
-type Table = (String, String);
-
 async fn columns(
     conn: &mut MySqlConnection,
     name: &str,
-    table: &Table,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
     let found = rows(
         conn,
         format!(
             "SELECT COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, COALESCE(CHARACTER_SET_NAME, '') \
-             FROM information_schema.COLUMNS \
-             WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-            table.0, table.1
+             FROM information_schema.COLUMNS WHERE {}",
+            is_table(name)
         ),
     )
     .await?;
@@ -200,8 +192,7 @@ async fn columns(
         let (column, wants) = (wanted.name, wanted.types[0]);
         let row = found.iter().find(|row| text(row, 0).is_ok_and(|c| c == column));
         let Some(row) = row else {
-            let fix = format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants));
-            problems.add(missing_column(name, column, &fix))?;
+            problems.add(missing_column(name, column, &full(column, wants)))?;
             continue;
         };
         // Display widths (`bigint(20)`) say nothing.
@@ -251,7 +242,6 @@ fn full(column: &str, wants: &str) -> String {
 async fn keys(
     conn: &mut MySqlConnection,
     name: &str,
-    table: &Table,
     is_mariadb: bool,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
@@ -260,9 +250,8 @@ async fn keys(
         format!(
             "SELECT INDEX_NAME, GROUP_CONCAT(COLUMN_NAME \
              ORDER BY SEQ_IN_INDEX), MAX(NON_UNIQUE), MAX(SUB_PART IS NOT NULL) \
-             FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} \
-             GROUP BY INDEX_NAME",
-            table.0, table.1
+             FROM information_schema.STATISTICS WHERE {} GROUP BY INDEX_NAME",
+            is_table(name)
         ),
     )
     .await?;
@@ -310,15 +299,13 @@ async fn keys(
 async fn engine(
     conn: &mut MySqlConnection,
     name: &str,
-    table: &Table,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
     let found = rows(
         conn,
         format!(
-            "SELECT COALESCE(ENGINE, ''), TABLE_TYPE FROM information_schema.TABLES \
-             WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-            table.0, table.1
+            "SELECT COALESCE(ENGINE, ''), TABLE_TYPE FROM information_schema.TABLES WHERE {}",
+            is_table(name)
         ),
     )
     .await?;
@@ -354,9 +341,7 @@ async fn writable(conn: &mut MySqlConnection, table: &str, columns: &str) -> Res
             Some(_) if My.is_read_only(&error) => {
                 wrong(format!("a test write to table {table} failed")).because(error)
             }
-            Some(_) => {
-                wrong(format!("table {table} is missing or invalid: {MIGRATE}")).because(error)
-            }
+            Some(_) => invalid_table(table, error),
         })?;
     }
     Ok(())

@@ -11,7 +11,10 @@ use super::{
         fetch,
         format::Format,
         objects::LEASES,
-        schema_errors::{Column, MIGRATE, column, missing_column, wrong, wrong_column},
+        schema_errors::{
+            Column, MIGRATE, column, invalid_table, missing_column, not_verified, wrong,
+            wrong_column,
+        },
         setup::records,
     },
     Pg,
@@ -77,10 +80,6 @@ impl Setup for Pg {
         }
         all
     }
-}
-
-fn not_verified(error: sqlx::Error) -> Error {
-    Error::database("could not verify the lease table", error)
 }
 
 // A time zone is not optional: `timestamp` moves with the zone of each session. Whole seconds would
@@ -177,9 +176,7 @@ async fn writable(
     );
     fetch(conn, &sql).await.map_err(|error| match code_of(&error) {
         // The class of errors about names and types.
-        Some(code) if code.starts_with("42") => {
-            wrong(format!("table {table} is missing or invalid: {MIGRATE}")).because(error)
-        }
+        Some(code) if code.starts_with("42") => invalid_table(table, error),
         _ => not_verified(error),
     })?;
     let oid = format!("to_regclass({})", text(table));
@@ -208,8 +205,7 @@ async fn columns(
         let (column, wants) = (wanted.name, wanted.types[0]);
         let row = found.iter().find(|row| row.try_get::<String, _>(0).is_ok_and(|c| c == column));
         let Some(row) = row else {
-            let fix = format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants));
-            problems.add(missing_column(name, column, &fix))?;
+            problems.add(missing_column(name, column, &wanted.added("clock_timestamp()")))?;
             continue;
         };
         let is: String = row.try_get(1).map_err(not_verified)?;
@@ -230,18 +226,6 @@ async fn columns(
         }
     }
     Ok(())
-}
-
-/// The type with which a column is added to a table that has rows.
-fn full(column: &str, wants: &str) -> String {
-    match column {
-        "lease_name" | "owner_token" | "fence_token" | "leased_until" => {
-            format!("{wants} NOT NULL")
-        }
-        "holder" => format!("{wants} NOT NULL DEFAULT ''"),
-        "acquired_at" | "renewed_at" => format!("{wants} NOT NULL DEFAULT clock_timestamp()"),
-        _ => wants.to_owned(),
-    }
 }
 
 async fn primary_key(conn: &mut PgConnection, name: &str, oid: i64) -> Result<(), Error> {

@@ -7,7 +7,10 @@ use super::{
     super::{
         Conn, Problems, Setup, Tables, fetch,
         format::Format,
-        schema_errors::{Column, MIGRATE, column, missing_column, wrong, wrong_column},
+        schema_errors::{
+            Column, MIGRATE, column, invalid_table, missing_column, not_verified, wrong,
+            wrong_column,
+        },
         setup::records,
     },
     Lite,
@@ -46,10 +49,6 @@ impl Setup for Lite {
         let sql = "SELECT name AS name FROM main.sqlite_schema WHERE type IN ('table', 'view')";
         tables.without_prefix(&fetch(conn, sql).await?)
     }
-}
-
-fn not_verified(error: sqlx::Error) -> Error {
-    Error::database("could not verify the lease table", error)
 }
 
 const COLUMNS: [Column; 12] = [
@@ -136,14 +135,12 @@ async fn table(
         let (column, wants) = (wanted.name, wanted.types[0]);
         let row = found.iter().find(|row| row.try_get::<String, _>(0).is_ok_and(|c| c == column));
         let Some(row) = row else {
-            let fix = format!("ALTER TABLE {name} ADD COLUMN {column} {}", full(column, wants));
-            problems.add(missing_column(name, column, &fix))?;
+            problems.add(missing_column(name, column, &wanted.added("0")))?;
             continue;
         };
         let is: String = row.try_get(1).map_err(not_verified)?;
         if !wanted.accepts(&is) {
             problems.add(wrong_column(name, column, &is, wants, REBUILD))?;
-            continue;
         }
     }
     if key != ["lease_name"] {
@@ -202,20 +199,8 @@ async fn fits(
     let found = conn.execute(AssertSqlSafe(sql)).await;
     found.map(drop).map_err(|error| match is_busy(&error) {
         true => not_verified(error),
-        false => wrong(format!("table {table} is missing or invalid: {MIGRATE}")).because(error),
+        false => invalid_table(table, error),
     })
-}
-
-/// The type with which a column is added to a table that has rows.
-fn full(column: &str, wants: &str) -> String {
-    match column {
-        "lease_name" | "owner_token" | "fence_token" | "leased_until" => {
-            format!("{wants} NOT NULL")
-        }
-        "holder" => format!("{wants} NOT NULL DEFAULT ''"),
-        "acquired_at" | "renewed_at" => format!("{wants} NOT NULL DEFAULT 0"),
-        _ => wants.to_owned(),
-    }
 }
 
 #[cfg(test)]
