@@ -16,7 +16,9 @@ pub trait Diagnostics: Sql + Migrations {
         None
     }
     /// Selects `name`, `most` and `used` of each connection limit that applies to this login.
-    fn select_connection_limits(&self) -> Option<&'static str>;
+    fn select_connection_limits(&self) -> Option<&'static str> {
+        None
+    }
 
     /// Selects `place` and `name` of the lease tables that a replica could use by mistake.
     fn lease_tables(&self, schema: &str) -> String;

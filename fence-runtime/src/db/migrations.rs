@@ -82,10 +82,6 @@ pub trait Migrations: Sql {
         Ok(())
     }
 
-    /// The statement that deletes the record of one migration.
-    fn delete_record(&self, tables: &Tables, version: i64) -> String {
-        format!("DELETE FROM {} WHERE version = {version}", tables.migrations())
-    }
     /// Creates the schema of these tables, unless it exists.
     async fn create_schema(&self, conn: &mut Conn, tables: &Tables) -> Result<(), sqlx::Error> {
         let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", tables.parts().0);

@@ -18,10 +18,14 @@ pub trait Sql: fmt::Debug + Send + Sync {
     /// How its statements are read.
     fn syntax(&self) -> Syntax;
     /// The quotes around a schema's name.
-    fn quote(&self) -> char;
+    fn quote(&self) -> char {
+        '"'
+    }
     /// One connection at a time writes. While a fenced transaction is open, no other connection can
     /// take over or renew, so that its guard renews the lease itself.
-    fn has_one_writer(&self) -> bool;
+    fn has_one_writer(&self) -> bool {
+        self.syntax() == Syntax::Sqlite
+    }
 
     /// The live clock, in microseconds since 1970.
     fn now(&self) -> &'static str;

@@ -122,7 +122,7 @@ impl Runner<'_> {
             let Err(error) = self.attempt().await.map_err(cause) else { return Ok(()) };
             let failing_since = *self.failing_since.get_or_insert_with(Instant::now);
             // Fails on SQLite if no transaction is open.
-            let _ = self.execute(dialect.rollback_step()).await;
+            let _ = self.conn.execute(dialect.rollback_step()).await;
             if !dialect.is_contention(&error) || failing_since.elapsed() >= MIGRATION_RETRY_TIMEOUT
             {
                 return Err(error);
@@ -153,9 +153,9 @@ impl Runner<'_> {
     async fn attempt_in_one_transaction(&mut self) -> Result<(), sqlx::Error> {
         let dialect = self.tables.dialect;
         // sqlx sends a query in two messages, which must reach the same server session.
-        self.execute(dialect.begin_pinned()).await?;
+        self.conn.execute(dialect.begin_pinned()).await?;
         let is_current = self.pending().await?.is_empty();
-        self.execute(dialect.rollback_step()).await?;
+        self.conn.execute(dialect.rollback_step()).await?;
         if is_current {
             return Ok(());
         }
@@ -163,7 +163,7 @@ impl Runner<'_> {
         self.repeat_all = false;
         let pending = self.pending().await?;
         self.apply_all(&pending).await?;
-        self.execute(dialect.commit_step()).await
+        self.conn.execute(dialect.commit_step()).await
     }
 
     async fn apply_all(&mut self, pending: &[Migration]) -> Result<(), sqlx::Error> {
@@ -252,7 +252,7 @@ impl Runner<'_> {
             if needed {
                 // A comment in migration 8 has this character, which encodings such as LATIN1 lack.
                 // The checksum still covers the released text.
-                self.execute(&part.sql.replace('…', "...")).await?;
+                self.conn.execute(&part.sql.replace('…', "...")).await?;
             }
             self.delimit(dialect.commit_step()).await?;
         }
@@ -261,20 +261,18 @@ impl Runner<'_> {
 
     async fn record(&mut self, migration: &Migration) -> Result<(), sqlx::Error> {
         let dialect = self.tables.dialect;
+        let records = self.tables.migrations();
+        let delete = format!("DELETE FROM {records} WHERE version = {}", migration.version);
         self.delimit(dialect.begin_step()).await?;
-        self.execute(&dialect.delete_record(self.tables, migration.version)).await?;
+        self.conn.execute(&delete).await?;
         // Inserts the record without running the SQL.
-        self.conn.migrator().skip(&self.tables.migrations(), migration).await?;
+        self.conn.migrator().skip(&records, migration).await?;
         self.delimit(dialect.commit_step()).await
     }
 
     /// Begins or commits a step, unless the steps share a transaction.
     async fn delimit(&mut self, sql: &str) -> Result<(), sqlx::Error> {
-        if self.is_pooled { Ok(()) } else { self.execute(sql).await }
-    }
-
-    async fn execute(&mut self, sql: &str) -> Result<(), sqlx::Error> {
-        self.conn.execute(sql).await
+        if self.is_pooled { Ok(()) } else { self.conn.execute(sql).await }
     }
 }
 

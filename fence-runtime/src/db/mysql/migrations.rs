@@ -5,15 +5,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use sqlx::{AssertSqlSafe, Executor, Row};
 
+#[cfg(feature = "migrate")]
+use super::session::STATEMENT_TIMEOUT_SETTING;
 use super::{
     super::{Conn, Migrations, Tables, UnusableRoutine, migrations::numbered, tables::is_table},
     My,
     errors::{DENIED, ROUTINE_DENIED, number_of},
     routines::first_unusable,
 };
-
-#[cfg(feature = "migrate")]
-const STATEMENT_TIMEOUT: &str = "/*!80000 max_execution_time*//*M!100600 max_statement_time*/";
 
 #[async_trait]
 impl Migrations for My {
@@ -52,7 +51,7 @@ impl Migrations for My {
         let sql = format!(
             "{}; SET @fence_ddl_wait = @@SESSION.lock_wait_timeout, @fence_timeout = \
                 /*!80000 @@max_execution_time*//*M!100600 @@max_statement_time*/; \
-             SET SESSION {STATEMENT_TIMEOUT} = 0; SELECT GET_LOCK({}, {seconds})",
+             SET SESSION {STATEMENT_TIMEOUT_SETTING} = 0; SELECT GET_LOCK({}, {seconds})",
             self.rollback_step(),
             lock_name(tables)
         );
@@ -70,8 +69,8 @@ impl Migrations for My {
     async fn unlock_migrations(&self, conn: &mut Conn, tables: &Tables) -> Result<(), sqlx::Error> {
         let conn = conn.typed::<Self>();
         let sql = format!(
-            "DO RELEASE_LOCK({}); \
-             SET SESSION lock_wait_timeout = @fence_ddl_wait, {STATEMENT_TIMEOUT} = @fence_timeout",
+            "DO RELEASE_LOCK({}); SET SESSION lock_wait_timeout = @fence_ddl_wait, \
+             {STATEMENT_TIMEOUT_SETTING} = @fence_timeout",
             lock_name(tables)
         );
         conn.execute(AssertSqlSafe(sql)).await.map(drop)

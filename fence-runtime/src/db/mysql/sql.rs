@@ -52,10 +52,6 @@ impl Sql for My {
         '`'
     }
 
-    fn has_one_writer(&self) -> bool {
-        false
-    }
-
     fn syntax(&self) -> Syntax {
         <Self as Driver>::SYNTAX
     }

@@ -123,10 +123,6 @@ statements! {
 
 #[async_trait]
 impl Leases for Pg {
-    fn renewal_batch_size(&self) -> usize {
-        2000
-    }
-
     fn take_lease(&self) -> Statement {
         TAKE
     }

@@ -49,14 +49,6 @@ impl Sql for Pg {
         "PostgreSQL"
     }
 
-    fn quote(&self) -> char {
-        '"'
-    }
-
-    fn has_one_writer(&self) -> bool {
-        false
-    }
-
     fn syntax(&self) -> Syntax {
         <Self as Driver>::SYNTAX
     }

@@ -18,10 +18,6 @@ impl Diagnostics for Lite {
         ]
     }
 
-    fn select_connection_limits(&self) -> Option<&'static str> {
-        None
-    }
-
     fn lease_tables(&self, _: &str) -> String {
         "SELECT '' AS place, name AS name FROM main.sqlite_schema \
          WHERE type = 'table' AND name LIKE '%fenced_job_leases'"

@@ -66,10 +66,6 @@ statements! {
 
 #[async_trait]
 impl Leases for Lite {
-    fn renewal_batch_size(&self) -> usize {
-        2000
-    }
-
     fn take_lease(&self) -> Statement {
         TAKE
     }

@@ -33,14 +33,6 @@ impl Sql for Lite {
         "SQLite"
     }
 
-    fn quote(&self) -> char {
-        '"'
-    }
-
-    fn has_one_writer(&self) -> bool {
-        true
-    }
-
     fn syntax(&self) -> Syntax {
         <Self as Driver>::SYNTAX
     }

@@ -89,7 +89,9 @@ statements! {
 #[async_trait]
 pub trait Leases: Sql + Errors {
     /// How many leases are renewed at once. A busy server must still respond soon.
-    fn renewal_batch_size(&self) -> usize;
+    fn renewal_batch_size(&self) -> usize {
+        2000
+    }
     /// Acquires a released lease that still has `$token`, if the clock is between `$valid_from` and
     /// `$valid_until`. It locks the row as a takeover does, and skips it if it is locked.
     fn take_lease(&self) -> Statement;
