@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
-use super::startup::not_checked;
+use super::startup::query;
 use crate::{
     base::{
         error::{Error, ErrorKind},
@@ -39,8 +39,7 @@ pub(super) async fn check(
     timeout: Duration,
 ) -> Result<(), Error> {
     let dialect = connections.dialect();
-    let depth = with_timeout(timeout, other.check_depth()).await;
-    depth.flatten().map_err(|it| not_checked(dialect, it))?;
+    query(dialect, timeout, other.check_depth()).await?;
     let failed = |error: sqlx::Error| {
         if dialect.is_of_pooler(&error) {
             return Error::new(ErrorKind::Config, LOST_OPTIONS).because(error);

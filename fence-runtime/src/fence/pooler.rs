@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::FutureExt;
 use tracing::warn;
 
-use super::startup::not_checked;
+use super::startup::{not_checked, query};
 use crate::{
     base::{
         error::{Error, ErrorKind},
@@ -36,8 +36,7 @@ pub(super) async fn reject(
         Err(Error::new(ErrorKind::Config, format!("{cause}. {fix}")))
     };
     let transaction_mode = "the connections go through a pooler in transaction mode";
-    let name = with_timeout(timeout, statement_name(conn)).await;
-    if name.flatten().map_err(|it| not_checked(dialect, it))? == StatementName::OfPgBouncer {
+    if query(dialect, timeout, statement_name(conn)).await? == StatementName::OfPgBouncer {
         return wrong(transaction_mode);
     }
     // With `.session_pooler()`, fence makes its sessions read-only, so it needs proof that no other
@@ -45,11 +44,7 @@ pub(super) async fn reject(
     if connections.connector.pooler == Some(Pooler::Session) {
         let endpoint = connections.connector.pool.endpoint(Purpose::Setup);
         let proof = endpoint.keeps_session(conn, NOTIFICATION_TIMEOUT);
-        if !with_timeout(timeout + NOTIFICATION_TIMEOUT, proof)
-            .await
-            .flatten()
-            .map_err(|it| not_checked(dialect, it))?
-        {
+        if !query(dialect, timeout + NOTIFICATION_TIMEOUT, proof).await? {
             return wrong(
                 "the pooler did not deliver a notification to an idle connection, so it seems to \
                  run in transaction mode",
@@ -173,8 +168,7 @@ async fn shares_sessions(
         connections.take(User::LeaseQuery).await.map_err(|it| not_checked(dialect, it))?;
 
     let is_shared =
-        with_timeout(timeout, dialect.shares_sessions(conn.conn(), other, may_pin)).await;
-    let is_shared = is_shared.flatten().map_err(|it| not_checked(dialect, it))?;
+        query(dialect, timeout, dialect.shares_sessions(conn.conn(), other, may_pin)).await?;
     conn.close().await;
     Ok(is_shared)
 }
