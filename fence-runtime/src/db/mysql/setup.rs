@@ -105,18 +105,14 @@ const COLUMNS: [Column; 12] = [
 
 /// True: it is MariaDB.
 async fn server(conn: &mut MySqlConnection, problems: &mut Problems<'_>) -> Result<bool, Error> {
-    let row = rows(
-        conn,
-        format!(
-            "SELECT VERSION(), @@GLOBAL.read_only, @@SESSION.{READ_ONLY}, \
-             COALESCE(DATABASE(), '')"
-        ),
-    )
-    .await?;
-    if text(first(&row)?, 3)?.is_empty() {
+    let sql = format!(
+        "SELECT VERSION(), @@GLOBAL.read_only, @@SESSION.{READ_ONLY}, COALESCE(DATABASE(), '')"
+    );
+    let row = settings(conn, &sql).await?;
+    if text(&row, 3)?.is_empty() {
         return Err(wrong("the connection has no current database: add one to its URL"));
     }
-    let version = text(first(&row)?, 0)?;
+    let version = text(&row, 0)?;
     let (is_mariadb, needed) = match version.contains("MariaDB") {
         true => (true, (10, 6, 0)),
         false => (false, (8, 0, 19)),
@@ -131,27 +127,25 @@ async fn server(conn: &mut MySqlConnection, problems: &mut Problems<'_>) -> Resu
         )));
     }
     // Queried, because a user with the right to ignore it would not notice it in a statement.
-    if number(first(&row)?, 1)? != 0 {
+    if number(&row, 1)? != 0 {
         problems.add(wrong("the server is read-only: connect to the primary"))?;
     }
-    if number(first(&row)?, 2)? != 0 {
+    if number(&row, 2)? != 0 {
         problems.add(wrong(
             "the pool's sessions are read-only: fenced transactions must be able to \
              write",
         ))?;
     }
-    let completion = rows(conn, "SELECT @@SESSION.completion_type".to_owned()).await?;
-    let completion = text(first(&completion)?, 0)?;
+    let completion = settings(conn, "SELECT @@SESSION.completion_type").await?;
+    let completion = text(&completion, 0)?;
     if !["NO_CHAIN", "0"].contains(&completion.as_str()) {
         problems.add(wrong(format!(
             "completion_type = {completion} makes every COMMIT begin another transaction or \
              close the connection: run `SET GLOBAL completion_type = 'NO_CHAIN'` and connect again"
         )))?;
     }
-    let binlog = rows(conn, "SELECT @@GLOBAL.log_bin, @@SESSION.binlog_format".to_owned()).await?;
-    if number(first(&binlog)?, 0)? != 0
-        && text(first(&binlog)?, 1)?.eq_ignore_ascii_case("STATEMENT")
-    {
+    let binlog = settings(conn, "SELECT @@GLOBAL.log_bin, @@SESSION.binlog_format").await?;
+    if number(&binlog, 0)? != 0 && text(&binlog, 1)?.eq_ignore_ascii_case("STATEMENT") {
         problems.add(wrong(
             "binlog_format = STATEMENT rejects every write at READ COMMITTED (error 1665): run \
              `SET GLOBAL binlog_format = 'ROW'` and connect again",
@@ -165,7 +159,7 @@ async fn server(conn: &mut MySqlConnection, problems: &mut Problems<'_>) -> Resu
 async fn one_writer(conn: &mut MySqlConnection) -> Result<(), Error> {
     let several = "SHOW GLOBAL VARIABLES WHERE (Variable_name = 'wsrep_on' AND Value = 'ON') \
                    OR (Variable_name = 'group_replication_single_primary_mode' AND Value = 'OFF')";
-    let Some(row) = rows(conn, several.to_owned()).await?.pop() else { return Ok(()) };
+    let Some(row) = rows(conn, several).await?.pop() else { return Ok(()) };
     let (name, value) = (text(&row, 0)?, text(&row, 1)?);
     Err(wrong(format!(
         "{name} = {value}: the cluster has several writers, so a takeover on another node would \
@@ -179,15 +173,12 @@ async fn columns(
     name: &str,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
-    let found = rows(
-        conn,
-        format!(
-            "SELECT COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, COALESCE(CHARACTER_SET_NAME, '') \
-             FROM information_schema.COLUMNS WHERE {}",
-            is_table(name)
-        ),
-    )
-    .await?;
+    let sql = format!(
+        "SELECT COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, COALESCE(CHARACTER_SET_NAME, '') \
+         FROM information_schema.COLUMNS WHERE {}",
+        is_table(name)
+    );
+    let found = rows(conn, &sql).await?;
     for wanted in &COLUMNS {
         let (column, wants) = (wanted.name, wanted.types[0]);
         let row = found.iter().find(|row| text(row, 0).is_ok_and(|c| c == column));
@@ -245,16 +236,13 @@ async fn keys(
     is_mariadb: bool,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
-    let found = rows(
-        conn,
-        format!(
-            "SELECT INDEX_NAME, GROUP_CONCAT(COLUMN_NAME \
-             ORDER BY SEQ_IN_INDEX), MAX(NON_UNIQUE), MAX(SUB_PART IS NOT NULL) \
-             FROM information_schema.STATISTICS WHERE {} GROUP BY INDEX_NAME",
-            is_table(name)
-        ),
-    )
-    .await?;
+    let sql = format!(
+        "SELECT INDEX_NAME, GROUP_CONCAT(COLUMN_NAME \
+         ORDER BY SEQ_IN_INDEX), MAX(NON_UNIQUE), MAX(SUB_PART IS NOT NULL) \
+         FROM information_schema.STATISTICS WHERE {} GROUP BY INDEX_NAME",
+        is_table(name)
+    );
+    let found = rows(conn, &sql).await?;
     for (key, columns, drop, add) in [
         ("PRIMARY", "lease_name", "DROP PRIMARY KEY", "ADD PRIMARY KEY (lease_name)"),
         (
@@ -301,14 +289,11 @@ async fn engine(
     name: &str,
     problems: &mut Problems<'_>,
 ) -> Result<(), Error> {
-    let found = rows(
-        conn,
-        format!(
-            "SELECT COALESCE(ENGINE, ''), TABLE_TYPE FROM information_schema.TABLES WHERE {}",
-            is_table(name)
-        ),
-    )
-    .await?;
+    let sql = format!(
+        "SELECT COALESCE(ENGINE, ''), TABLE_TYPE FROM information_schema.TABLES WHERE {}",
+        is_table(name)
+    );
+    let found = rows(conn, &sql).await?;
     let found = found.first().ok_or_else(|| missing_table(name, MIGRATE))?;
     let (engine, kind) = (text(found, 0)?, text(found, 1)?);
     if kind != "BASE TABLE" {
@@ -347,13 +332,14 @@ async fn writable(conn: &mut MySqlConnection, table: &str, columns: &str) -> Res
     Ok(())
 }
 
-async fn rows(conn: &mut MySqlConnection, sql: String) -> Result<Vec<MySqlRow>, Error> {
+async fn rows(conn: &mut MySqlConnection, sql: &str) -> Result<Vec<MySqlRow>, Error> {
     let rows = conn.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await;
     rows.map_err(not_verified)
 }
 
-fn first(rows: &[MySqlRow]) -> Result<&MySqlRow, Error> {
-    rows.first().ok_or_else(|| wrong("the query for the server's settings returned no row"))
+async fn settings(conn: &mut MySqlConnection, sql: &str) -> Result<MySqlRow, Error> {
+    let row = rows(conn, sql).await?.into_iter().next();
+    row.ok_or_else(|| wrong("the query for the server's settings returned no row"))
 }
 
 /// A text of whatever type: each version of the server has its own for it.
