@@ -37,6 +37,8 @@ pub(super) struct Catalog<'a> {
     missing: Vec<HashSet<JobId>>,
     /// For each list, the round in which it last loaded, or 0.
     loaded_in: Vec<Round>,
+    /// The jobs to plan again when a list has loaded.
+    pub(super) awaiting_lists: HashSet<JobId>,
     /// The names of the jobs that have had `once` items.
     once_names: BTreeSet<Arc<str>>,
     /// What is still to be stored about jobs that do not run.
@@ -85,6 +87,7 @@ impl<'a> Catalog<'a> {
             finished: FinishedItems::default(),
             missing: vec![HashSet::new(); lists],
             loaded_in: vec![0; lists],
+            awaiting_lists: HashSet::new(),
             once_names: BTreeSet::new(),
             amendments: HashMap::new(),
         }

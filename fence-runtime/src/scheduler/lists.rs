@@ -71,6 +71,7 @@ impl<'a> EventLoop<'a> {
     /// Reloads the lists that may have gained another job on this job's lease.
     pub(super) fn reload_older_lists(&mut self, id: &JobId) {
         let older = self.catalog.older_lists(id);
+        self.catalog.awaiting_lists.insert(id.clone());
         for list in self.lists.iter_mut().filter(|list| older.contains(&list.index)) {
             list.next_load = Instant::now();
         }
@@ -124,7 +125,8 @@ impl<'a> EventLoop<'a> {
             left.extend(moved);
         }
         self.notify(Event::Listed { list, changed, left });
-        self.notify(Event::Changed(outranked));
+        let awaiting = std::mem::take(&mut self.catalog.awaiting_lists);
+        self.notify(Event::Changed(outranked.into_iter().chain(awaiting).collect()));
         if self.core.is_online() {
             self.amend();
             self.check_for_lost_work();

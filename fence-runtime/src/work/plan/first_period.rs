@@ -10,7 +10,10 @@ impl Calendar<'_> {
     /// Registers a new job. Until it has a period, `starts` or a call can move its start back.
     pub(super) fn find_first_period(&mut self, rules: Rules<'_>, schedule: &Schedule) {
         let now = self.now;
-        let owed_after = first_occurrence(rules, schedule, now).map_or(now, |at| at - 1);
+        // Its registration may have waited for another list, or for the database.
+        let listed_at = rules.listed_at.map_or(now, |at| at.min(now));
+        let first = first_occurrence(rules, schedule, now);
+        let owed_after = first.map_or(listed_at, |at| at - 1);
         if self.row.schedule.is_none() {
             self.register(schedule, owed_after);
         }

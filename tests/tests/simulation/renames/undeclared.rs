@@ -1,7 +1,7 @@
 //! A new job is rejected beside a required job that its process lacks, because it may be that job
 //! under a new name.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use fence_runtime::{ErrorKind, RunError, Work, admin::Health};
 use fence_tests::{app::eventually, conformance, log, parked::HOUR};
@@ -26,7 +26,10 @@ conformance! { on postgres, sqlite, mysql, mariadb:
 mod logic {
     use super::*;
 
-    conformance! { on sqlite: a_new_tenant_of_two_lists_is_not_rejected }
+    conformance! { on sqlite:
+        a_new_tenant_of_two_lists_is_not_rejected,
+        a_new_job_owes_the_periods_in_which_a_list_failed,
+    }
 }
 
 /// The path of a job's function, and its options.
@@ -206,4 +209,22 @@ async fn a_new_tenant_of_two_lists_is_not_rejected<D: Settable>(db: D) {
     }
     assert_eq!(service.status(LEASE).await.0, Health::Ok);
     assert!(errors().iter().all(|it| it.contains("could not be loaded")), "{:?}", errors());
+}
+
+async fn a_new_job_owes_the_periods_in_which_a_list_failed<D: Settable>(db: D) {
+    let mut service = billed_once(db).await;
+    service.restart().await;
+    let service = &service;
+    let is_up = AtomicBool::new(false);
+    let list = async || is_up.load(SeqCst).then_some([LEASE]).ok_or("it is down");
+    let scheduler = service.scheduler().each(list, |lease| service.function(lease, &old()));
+    let mut replica = scheduler.job(|| service.function(LEASE, &new())).stepped();
+    replica.step().await;
+    service.wait(HOUR * 13).await;
+    replica.step().await;
+    assert_eq!(service.billed(), [""; 0]);
+
+    is_up.store(true, SeqCst);
+    replica.step().await;
+    assert_eq!(service.billed(), ["03-19 15:00..03-20 15:00"]);
 }

@@ -28,7 +28,7 @@ fn a_corrected_clock_neither_loses_nor_repeats_a_period() {
         ),
         case(
             "a job that was added during the jump does not wait for that time",
-            new(required()).at("Thu").succeeds().at("Mon 12:00"),
+            new(required()).at("Thu").deploy(required()).succeeds().at("Mon 12:00"),
             "waits until Tue",
         ),
         case(

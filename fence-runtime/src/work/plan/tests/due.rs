@@ -25,22 +25,28 @@ fn a_period_is_due_when_it_ends() {
 
 #[test]
 fn a_new_job_has_a_first_period() {
+    let added = |work: Work| new(work.clone()).at("Tue 12:00").deploy(work);
     check([
         case(
             "a sweep runs the latest period that has ended",
             new(optional()).at("Tue 12:00"),
             "runs Mon..Tue, waits until Wed",
         ),
-        case("a required job waits", new(required()).at("Tue 12:00"), "waits until Wed"),
+        case("a required job waits", added(required()), "waits until Wed"),
+        case(
+            "it owes what has become due since its scheduler got it",
+            added(required()).at("Wed 01:00"),
+            "runs Tue..Wed, waits until Thu",
+        ),
         case(
             "`run` asks for the latest period",
-            new(required()).at("Tue 12:00").succeeds().by(Caller::Run),
+            added(required()).succeeds().by(Caller::Run),
             "runs Mon..Tue, waits until Wed",
         ),
         #[cfg(feature = "cron")]
         case(
             "`cron` waits for its next occurrence",
-            new(Work::cron("0 0 * * *", "UTC").ignores_period()).at("Tue 12:00"),
+            added(Work::cron("0 0 * * *", "UTC").ignores_period()),
             "waits until Wed",
         ),
         case(
