@@ -137,6 +137,10 @@ impl<'a> Catalog<'a> {
                     reloaded.moved.push(id.clone());
                 }
             }
+            // Otherwise a new job on its lease would look like this one under another name.
+            if let Err((Some((id, _)), _)) = &job {
+                seen.note_job(&id.lease, &id.name, list);
+            }
             match job.and_then(|job| self.add(list, position, job, seen)) {
                 Ok(changed) => reloaded.changed.extend(changed),
                 Err(error) => invalid.push(error),

@@ -29,6 +29,7 @@ mod logic {
     conformance! { on sqlite:
         a_new_tenant_of_two_lists_is_not_rejected,
         a_new_job_owes_the_periods_in_which_a_list_failed,
+        a_new_job_starts_beside_an_invalid_one,
     }
 }
 
@@ -226,5 +227,14 @@ async fn a_new_job_owes_the_periods_in_which_a_list_failed<D: Settable>(db: D) {
 
     is_up.store(true, SeqCst);
     replica.step().await;
+    assert_eq!(service.billed(), ["03-19 15:00..03-20 15:00"]);
+}
+
+async fn a_new_job_starts_beside_an_invalid_one<D: Settable>(db: D) {
+    let mut service = billed_once(db).await;
+    let invalid = ("bill_daily", daily_at(25));
+    for hours in [0, 13] {
+        service.release(hours, &[LEASE], &[invalid.clone(), new()]).await;
+    }
     assert_eq!(service.billed(), ["03-19 15:00..03-20 15:00"]);
 }
