@@ -178,7 +178,19 @@ fn apply_late_rename(
         return Binding::Joined;
     }
     changes.late_former_name = former.map(|(name, _)| name.to_string());
-    let unbound = late.into_iter().filter(|name| details.names.iter().all(|it| it.job != ***name));
+    // A former name whose own row has only shown its rejection is freed.
+    let is_placeholder =
+        |id: i64| others.iter().any(|it| it.schedule_id == id && it.schedule.is_none());
+    let rejected = details.names.iter().find(|name| {
+        !name.is_shared
+            && is_placeholder(name.schedule_id)
+            && late.iter().any(|it| ***it == name.job)
+    });
+    changes.placeholder = rejected.map(|name| name.schedule_id);
+    let is_free = |name: &str| {
+        details.names.iter().all(|it| it.job != name || Some(it.schedule_id) == changes.placeholder)
+    };
+    let unbound = late.into_iter().filter(|name| is_free(name));
     changes.names = unbound.map(|name| of.name_row(name, own.schedule_id, true)).collect();
     Binding::Own(own.clone().into())
 }

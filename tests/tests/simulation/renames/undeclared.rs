@@ -18,6 +18,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     run_rejects_it_too,
     only_the_tenants_of_the_old_job_reject_it,
     the_old_release_keeps_running_during_the_deploy,
+    renamed_from_also_ends_the_rejection_of_the_old_name,
     a_new_job_starts_beside_a_rename,
     a_new_job_does_not_take_the_periods_of_a_declared_rename,
     a_new_job_starts_beside_a_missing_sweep,
@@ -148,6 +149,21 @@ async fn the_old_release_keeps_running_during_the_deploy<D: Settable>(db: D) {
         service.release(hours, &[LEASE], &[function]).await;
     }
     assert_eq!(service.billed(), ["03-20 02:00..03-21 02:00"]);
+}
+
+/// The tenant has signed up during the deploy, and the new release has found it first.
+async fn renamed_from_also_ends_the_rejection_of_the_old_name<D: Settable>(db: D) {
+    let mut service = Service::new(db).await;
+    for (hours, function) in [(0, new()), (15, new()), (0, old())] {
+        service.release(hours, &[LEASE], &[function]).await;
+    }
+    assert!(service.status(LEASE).await.1.starts_with("rejected"));
+
+    let declared = ("bill_later", daily_at(15).renamed_from("bill_daily"));
+    service.release(24, &[LEASE], &[declared]).await;
+    assert_eq!(service.billed(), ["03-19 15:00..03-20 15:00", "03-20 15:00..03-21 15:00"]);
+    assert_eq!(service.names().await, ["bill_later"]);
+    assert_eq!(service.status(LEASE).await.0, Health::Ok);
 }
 
 async fn a_new_job_starts_beside_a_rename<D: Settable>(db: D) {
