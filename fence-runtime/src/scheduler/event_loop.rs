@@ -24,7 +24,7 @@ use super::{
     finished::Expected,
     launch::{Batches, Ran},
     lingering::LingeringRuns,
-    lists::UserList,
+    lists::{StartOrder, UserList},
     live_names::LiveNames,
     lost_work::LossCheck,
     pass::Pass,
@@ -84,6 +84,7 @@ pub(super) struct EventLoop<'a> {
     pub(super) catalog: Catalog<'a>,
     /// The lists that are not being loaded.
     pub(super) lists: Vec<UserList<'a>>,
+    pub(super) start_order: StartOrder<'a>,
     pub(super) round: Round,
     /// The plans that wait for a slot.
     pub(super) planned: HashMap<Key, Planned<'a>>,
@@ -123,6 +124,7 @@ impl<'a> EventLoop<'a> {
             clock: Clock::new(),
             catalog: Catalog::new(sources.len()),
             lists: UserList::all(sources),
+            start_order: StartOrder::new(),
             round: 0,
             planned: HashMap::new(),
             batches: Batches::default(),
@@ -148,7 +150,6 @@ impl<'a> EventLoop<'a> {
 
     async fn serve(mut self) {
         prune::background::start(&self.shared);
-        self.load_earlier_lists().await;
         while !self.shared.is_closing() {
             let next_reload = self.reload_due_lists();
             let next_timer = self.tick();

@@ -1,6 +1,6 @@
 //! Reloads the user's lists of jobs.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 use tracing::{error, info};
@@ -16,7 +16,7 @@ use crate::{base::limits::jittered, lease::state::shared::Advice};
 
 /// The longest delay after a list has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How long a scheduler that starts waits for a slow list, before it runs the jobs of the others.
+/// How long a scheduler that starts waits for a slow list, before it runs the later ones.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct UserList<'a> {
@@ -35,23 +35,34 @@ impl<'a> UserList<'a> {
     }
 }
 
-impl<'a> EventLoop<'a> {
-    /// Of two jobs that clash, the one in the earlier list runs, however fast each list loads. So
-    /// this waits until only the last list can still be loading.
-    pub(super) async fn load_earlier_lists(&mut self) {
-        let last = self.lists.len().saturating_sub(1);
-        let deadline = Instant::now() + START_TIMEOUT;
-        self.reload_due_lists();
-        while self.lists.iter().filter(|list| list.index < last).count() < last
-            && Instant::now() < deadline
-            && !self.shared.is_closing()
-        {
-            self.await_responses(Some(deadline)).await;
-        }
+/// Of two jobs that clash, the one in the earlier list runs, however fast each list loads. So at
+/// the start, a list waits for those before it.
+pub(super) struct StartOrder<'a> {
+    /// The index of the first list that has not loaded or failed.
+    next: usize,
+    deadline: Instant,
+    waiting: BTreeMap<usize, Loaded<'a>>,
+}
+
+type Loaded<'a> = (UserList<'a>, Result<List<'a>, String>);
+
+impl<'a> StartOrder<'a> {
+    pub(super) fn new() -> Self {
+        Self { next: 0, deadline: Instant::now() + START_TIMEOUT, waiting: BTreeMap::new() }
     }
 
+    fn pop(&mut self) -> Option<Loaded<'a>> {
+        let is_over = Instant::now() >= self.deadline;
+        let first = self.waiting.first_entry().filter(|it| is_over || *it.key() <= self.next)?;
+        self.next = self.next.max(first.key() + 1);
+        Some(first.remove())
+    }
+}
+
+impl<'a> EventLoop<'a> {
     /// Returns when the next list is due.
     pub(super) fn reload_due_lists(&mut self) -> Option<Instant> {
+        self.take_loaded_lists();
         let now = Instant::now();
         let due = Vec::from_iter(self.lists.extract_if(.., |list| list.next_load <= now));
         if !due.is_empty() {
@@ -65,7 +76,9 @@ impl<'a> EventLoop<'a> {
                 Response::Listed(list, jobs)
             })));
         }
-        self.lists.iter().map(|list| list.next_load).min()
+        let StartOrder { waiting, deadline, .. } = &self.start_order;
+        let end_of_wait = (!waiting.is_empty()).then_some(*deadline);
+        self.lists.iter().map(|list| list.next_load).chain(end_of_wait).min()
     }
 
     /// Reloads the lists that may have gained another job on this job's lease.
@@ -78,6 +91,17 @@ impl<'a> EventLoop<'a> {
     }
 
     pub(super) fn listed(&mut self, list: UserList<'a>, jobs: Result<List<'a>, String>) {
+        self.start_order.waiting.insert(list.index, (list, jobs));
+        self.take_loaded_lists();
+    }
+
+    fn take_loaded_lists(&mut self) {
+        while let Some(loaded) = self.start_order.pop() {
+            self.take_list(loaded);
+        }
+    }
+
+    fn take_list(&mut self, (list, jobs): Loaded<'a>) {
         let delay = match jobs {
             Ok(jobs) => {
                 self.replace_jobs(list.index, list.round, jobs);

@@ -6,7 +6,7 @@ use std::{
         Mutex,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use fence_runtime::{Work, fenced_job};
@@ -165,6 +165,38 @@ async fn a_scheduler_waits_for_an_earlier_list_at_its_start<D: Settable>(db: D) 
         first_run
     });
     assert_eq!(first_run, Some("sessions::cleanup"));
+}
+
+/// The scheduler waits up to 5 s for the slow list, which loads only after the first job has run.
+#[tokio::test]
+async fn a_slow_list_does_not_delay_the_jobs_before_it() {
+    let db = sqlite().await;
+    let fence = db.fence().await;
+    let (ran, mut runs) = mpsc::unbounded_channel();
+    let sweep = |lease: &str| {
+        let (ran, name) = (ran.clone(), lease.to_owned());
+        let body = job(lease, move |_| Box::pin(ready(ran.send(name))));
+        body.work(Work::every(DAY, Duration::ZERO).required(false))
+    };
+    let has_first_run = Notify::new();
+    let slow_list = async || {
+        has_first_run.notified().await;
+        anyhow::Ok(["slow"])
+    };
+    let scheduler = fence.scheduler().job(|| sweep("first"));
+    let scheduler = scheduler.each(slow_list, sweep).job(|| sweep("last"));
+    let started = Instant::now();
+    let (_, waited) = tokio::join!(scheduler.run(), async {
+        assert_eq!(within("a job runs", runs.recv()).await.unwrap(), "first");
+        let waited = started.elapsed();
+        has_first_run.notify_one();
+        for _ in 0..2 {
+            within("the other jobs run", runs.recv()).await;
+        }
+        fence.shutdown(HOUR).await;
+        waited
+    });
+    assert!(waited < Duration::from_secs(5), "it has waited for the slow list");
 }
 
 #[fenced_job(lease = "payouts", once = "payout:{id}")]
