@@ -264,6 +264,8 @@ statements! {
         WHERE lease_name = $lease AND job = $job AND kind = 'once' AND work_key <> $work_key
             AND has_scheduler = 0 AND retry_at IS NOT NULL AND state <> 'dismissed'
             AND (state <> 'dropped' OR cause IS NOT NULL)
+            AND (SELECT 1 FROM {done} d
+                WHERE d.lease_name = $lease AND d.work_key = completion_key) IS NULL
             AND owner_token = (SELECT l.owner_token FROM {leases} l
                 WHERE l.lease_name = $lease AND l.fence_token = $token)";
 

@@ -17,6 +17,7 @@ conformance! { on postgres, mysql, mariadb:
     a_shutdown_that_ends_the_wait_warns,
     a_takeover_ends_the_sessions_but_not_the_job,
     a_background_write_commits_after_a_lost_response,
+    a_newer_generation_does_not_call_completed_work_unfinished,
 }
 
 mod logic {
@@ -202,4 +203,29 @@ async fn the_lease_expires_if_the_job_blocks_its_thread(db: PostgresDb) {
     drop(unblock);
     run.await.unwrap().unwrap();
     assert!(is_done(&db).await);
+}
+
+async fn a_newer_generation_does_not_call_completed_work_unfinished<D: PoolDb>(db: D) {
+    let fence = service(&db).await;
+    fence_tests::log::capture();
+    let (completed, pool) = oneshot::channel();
+    let first = fence.job(LEASE, |ctx| {
+        Box::pin(async {
+            let pool = ctx.fenced_pool().await?;
+            ctx.complete(async |_| Ok::<_, Error>(())).await?;
+            _ = completed.send(pool);
+            Ok::<_, Error>(())
+        })
+    });
+    let first = first.fenced_pool().ttl(HOUR).generation(1).work(Work::once("plan:1"));
+    let first = tokio::spawn(fence.run(first));
+    let pool = pool.await.unwrap();
+    let second = fence.job(LEASE, |_| Box::pin(async { Ok::<_, Error>(()) }));
+    fence.run(second.ttl(HOUR).generation(2).work(Work::once("plan:2"))).await.unwrap();
+    drop(pool);
+    within("the first run ends", first).await.unwrap().unwrap();
+
+    let warnings = fence_tests::log::here();
+    assert!(warnings.iter().all(|it| !it.message.contains("unfinished work")), "{warnings:?}");
+    assert_eq!(db.int("SELECT COUNT(*) FROM fenced_job_work WHERE state = 'dropped'").await, 0);
 }
