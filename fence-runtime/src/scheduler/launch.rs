@@ -154,6 +154,8 @@ impl<'a> EventLoop<'a> {
             self.reports.failed_keys.insert(key.clone());
         }
         let outcome = match why {
+            // The acquire has only registered the job's generation. A plan reports the holder.
+            RunError::Contended(_) if self.core.is_new(&key) => Outcome::Outdated,
             RunError::Contended(holder) if !holder.remaining.is_zero() => {
                 let expiry = self.clock.now().database.saturating_add(micros(holder.remaining));
                 Outcome::Held(Obstacle::HeldElsewhere, expiry)

@@ -195,6 +195,10 @@ impl Core {
         self.entries.get(key).is_some_and(|entry| entry.delays > 0)
     }
 
+    pub(super) fn is_new(&self, key: &Key) -> bool {
+        self.entries.get(key).is_some_and(|entry| entry.is_new)
+    }
+
     /// Whether the key has changed or was removed since its query began.
     pub(super) fn is_marked(&self, key: &Key) -> bool {
         self.entries.get(key).is_some_and(|entry| entry.mark.is_some())

@@ -23,6 +23,10 @@ async fn contended(times: usize) {
     eventually("the lease is contended", async || logged("lease contended").len() >= times).await;
 }
 
+async fn reported() {
+    eventually("the holder is named", async || !logged("waiting for a lease").is_empty()).await;
+}
+
 fn assert_one_report(holder: &str) {
     let lines = logged("waiting for a lease");
     let [line] = &lines[..] else { panic!("{lines:?}") };
@@ -47,7 +51,7 @@ async fn restart_during<D: TestDb>(db: D, job: fn(u8) -> Payout<D>) {
     let scheduler = app.fence.scheduler().each(|| ready(Ok::<_, Error>(0..5)), job);
     tokio::select! {
         () = scheduler.poll_interval(INTERVAL).run() => unreachable!(),
-        () = contended(5) => assert_one_report("old"),
+        () = async { contended(5).await; reported().await } => assert_one_report("old"),
     }
 }
 
