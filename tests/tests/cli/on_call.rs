@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use fence_runtime::{Backend, FenceCtx, fenced_job};
+use fence_runtime::{Backend, FenceCtx, admin::Selector, fenced_job};
 use fence_tests::{app::eventually, conformance, servers::TestDb};
 
 use crate::support::fence;
@@ -77,10 +77,12 @@ async fn an_outage_fails_the_check_until_its_last_period_is_resolved<D: TestDb>(
     assert_eq!((all.each("work", "lease").len(), &all.json()["total"]), (900, &900.into()));
     fence(db.url(), "unfinished tennant", 2);
 
-    for tenant in 1..300 {
-        let lease = format!("tenant:{tenant}").parse().unwrap();
-        assert_eq!(service.admin().dismiss(&lease, None, None, "why").await.unwrap(), 3);
+    let mut dismissed = 0;
+    for digit in 1..10 {
+        let tenants = Selector::all().prefix(format!("tenant:{digit}"));
+        dismissed += service.admin().dismiss_selected(&tenants, "why", |_| ()).await.unwrap();
     }
+    assert_eq!(dismissed, 299 * 3);
     let keys = all.each("work", "work_key");
     fence(db.url(), "dismiss tenant:0 -m why", 4);
     for key in &keys[..2] {
