@@ -9,7 +9,7 @@ use std::{
 use fence_runtime::{Backend, Error, Fence, LeaseName, LeaseStatus, RunError};
 use tokio::{sync::watch, task::JoinHandle};
 
-use crate::{ReadLeases, app::eventually, jobs::job, stepper::within};
+use crate::{app::eventually, jobs::job, stepper::within};
 
 /// A time to live so long that no stall can cost the lease.
 pub const HOUR: Duration = Duration::from_secs(3600);
@@ -143,7 +143,7 @@ impl Drop for Gone {
 /// The lease's row as an operator sees it.
 pub async fn row<DB: Backend>(fence: &Fence<DB>, lease: &str) -> LeaseStatus {
     let lease = LeaseName::new(lease.to_owned()).unwrap();
-    fence.lease_status(&lease).await.expect("the lease table").expect("the row is there")
+    fence.admin().lease_row(&lease).await.expect("the lease table").expect("the row is there")
 }
 
 /// Waits until the lease was renewed so many times.

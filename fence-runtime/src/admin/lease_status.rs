@@ -72,3 +72,18 @@ impl LeaseStatus {
         }
     }
 }
+
+#[cfg(feature = "testing")]
+impl<DB> super::Admin<DB> {
+    /// For fence's own tests, which poll a lease. A whole report takes the server far longer.
+    #[doc(hidden)]
+    pub async fn lease_row(
+        &self,
+        lease: &crate::LeaseName,
+    ) -> Result<Option<LeaseStatus>, crate::Error> {
+        let rows = self.run_query("the lease could not be read", lease.clone(), |link, lease| {
+            Box::pin(crate::db::leases::select(link, Some(lease)))
+        });
+        Ok(rows.await?.pop().map(LeaseStatus::read))
+    }
+}
