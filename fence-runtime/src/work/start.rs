@@ -3,7 +3,7 @@
 //! The acquire stores the planned attempt only if the rows are still as the plan has read them.
 //! Otherwise the lease is released, and the job is planned again.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem::replace, sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout};
@@ -22,7 +22,7 @@ use crate::{
             generation::Generation,
         },
         keeper::held_lease::Grant,
-        run_error::{NotDue, NotStarted, RunError},
+        run_error::{Contended, NotDue, NotStarted, RunError},
         state::{
             active_run::{Holding, Run},
             shared::FenceState,
@@ -54,6 +54,7 @@ pub(crate) fn acquire<'a>(
         latest: None,
         completions: Vec::new(),
         outdated_plans: 0,
+        other_token: None,
     };
     Box::pin(start.run())
 }
@@ -68,6 +69,8 @@ struct Start<'a> {
     /// The completion records that earlier tries have found, and that a plan may not read.
     completions: Vec<Completion>,
     outdated_plans: usize,
+    /// The token of the holder that the latest try has found without this work.
+    other_token: Option<i64>,
 }
 
 impl Start<'_> {
@@ -183,9 +186,20 @@ impl Start<'_> {
         let is_busy = matches!(refusal, Refusal::Held { is_for_same_work: false, .. })
             && self.job.depends_on_caller();
         match self.acquisition.after_refusal(refusal, floor).await {
-            Err(RunError::Contended(holder)) if is_busy => Err(RunError::Busy(holder)),
+            Err(RunError::Contended(holder)) if is_busy => self.after_other_work(holder),
             retry => retry,
         }
+    }
+
+    /// A call for the same work also holds the lease without it, for a moment after an outdated
+    /// plan or a failure. So only a holder that two tries have found is doing other work.
+    fn after_other_work(&mut self, holder: Contended) -> Retry {
+        let token = Some(holder.fence_token);
+        self.outdated_plans += 1;
+        if replace(&mut self.other_token, token) == token || self.outdated_plans >= MOST_PLANS {
+            return Err(RunError::Busy(holder));
+        }
+        Ok(Duration::ZERO)
     }
 }
 

@@ -7,7 +7,9 @@ mod mark;
 mod replicas;
 
 use std::{
+    future::poll_fn,
     sync::atomic::{AtomicUsize, Ordering},
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -19,6 +21,7 @@ use fence_tests::{
     app::{RUNS, insert, on},
     conformance,
     jobs::{Job, job, token_of},
+    log,
     owner::{Named, Owner},
     parked::HOUR,
     servers::TestDb,
@@ -38,6 +41,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     old_work_is_forgotten,
     a_clock_that_was_ahead_forgets_no_period,
     work_that_has_failed_is_not_done,
+    a_holder_that_leaves_at_once_makes_no_call_busy,
     the_attribute_names_it,
 }
 
@@ -90,6 +94,23 @@ async fn work_is_done_once<D: TestDb>(db: D) {
     let other = a.run(token_of(LEASE).work(Work::once("2027-01"))).await;
     assert!(matches!(other, Err(RunError::Busy(_))), "{other:?}");
     held.end().await.unwrap();
+}
+
+/// A call whose plan is outdated holds the lease for a moment, and stores no work for that.
+async fn a_holder_that_leaves_at_once_makes_no_call_busy<D: TestDb>(db: D) {
+    log::capture();
+    let lease = log::lease(LEASE);
+    let fence = db.fence().await;
+    let holder = Owner::start(&db, "b", &lease).await.unwrap();
+    let mut run = Box::pin(fence.run(token_of(&lease).work(Work::once("payout"))));
+    let first_try = poll_fn(|cx| {
+        assert!(run.as_mut().poll(cx).is_pending(), "one try has ended the call");
+        let is_contended = log::about(&lease).iter().any(|it| it.message == "lease contended");
+        if is_contended { Poll::Ready(()) } else { Poll::Pending }
+    });
+    within("the first try", first_try).await;
+    holder.end().await.unwrap();
+    assert_eq!(run.await.unwrap(), 2);
 }
 
 /// Nor is it in anybody's way.
