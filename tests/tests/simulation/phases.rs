@@ -47,7 +47,7 @@ fn insert<D: TestDb>(rng: &mut Rng, lease: usize) -> String {
     let cause = pick(rng, &["NULL", "NULL", "'given_up'", "'cancelled'"]);
     let outcome =
         pick(rng, &["NULL", "'failed: b'", "'postponed'", "'postponed'", "'dropped'", "'lost'"]);
-    let kind = pick(rng, &["once", "once", "continuous"]);
+    let kind = pick(rng, &["once", "occurrence", "continuous"]);
     let owner = pick(rng, &["NULL", "'own'", "'own'", "'own'"]);
     let max_attempts = pick(rng, &["NULL", "NULL", "0", "1", "3"]);
     let attempts = rng.u8(..4);

@@ -16,6 +16,9 @@ use crate::base::model::{
 
 /// The `max_attempts` that `ctx.give_up` stores.
 const REFUSED: Option<i64> = Some(0);
+/// Each period has its own attempts, so a frequent job that kills its process would be retried at
+/// once in every period. A period that crashes right after another waits this many first backoffs.
+pub(crate) const REPEATED_CRASH_BACKOFFS: i64 = 5;
 
 /// Where a unit of work stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,19 +105,6 @@ impl WorkRow {
     pub(super) fn delay_length(&self) -> i64 {
         self.backoff.unwrap_or(0)
     }
-
-    /// The wait for the lease's expiry has delayed the work already, and one crash says nothing
-    /// about the job. Later ones still slow down a job that kills its process.
-    fn retry_after_loss(&self, ended: i64) -> i64 {
-        let started = self.started_at.unwrap_or(ended).min(ended);
-        match self.kind {
-            _ if self.counted_attempts() <= 1 => ended,
-            WorkKind::Continuous if ended.saturating_sub(started) >= STABLE_AFTER => ended,
-            // Its backoff is so short that the TTL would hide most of it.
-            WorkKind::Continuous => ended.saturating_add(self.delay_length()),
-            _ => ended.max(started.saturating_add(self.delay_length())),
-        }
-    }
 }
 
 impl Snapshot {
@@ -178,8 +168,32 @@ impl Snapshot {
     pub(crate) fn retry_at(&self, row: &WorkRow) -> i64 {
         match self.attempt_end(row) {
             ended if ended > self.now.saturating_add(CLOCK_TOLERANCE) => 0,
-            ended if self.outcome(row).as_deref() == Some(LOST) => row.retry_after_loss(ended),
+            ended if self.outcome(row).as_deref() == Some(LOST) => {
+                self.retry_after_loss(row, ended)
+            }
             ended => ended.saturating_add(row.delay_length()),
         }
+    }
+
+    /// The wait for the lease's expiry has delayed the work already, and one crash says nothing
+    /// about the job. Later ones still slow down a job that kills its process.
+    fn retry_after_loss(&self, row: &WorkRow, ended: i64) -> i64 {
+        let backoff = row.delay_length();
+        let started = row.retry_at.unwrap_or(0).saturating_sub(backoff);
+        let has_expired = ended > started;
+        // A takeover has stored this outcome, and the run that it has started has not changed it.
+        let follows_crash = has_expired
+            && self.lease.as_ref().is_some_and(|lease| lease.outcome.as_deref() == Some(LOST));
+        let earliest = match row.kind {
+            WorkKind::Occurrence if row.attempts == 1 && follows_crash => {
+                started.saturating_add(backoff.saturating_mul(REPEATED_CRASH_BACKOFFS))
+            }
+            _ if row.counted_attempts() <= 1 => ended,
+            WorkKind::Continuous if ended.saturating_sub(started) >= STABLE_AFTER => ended,
+            // Its backoff is so short that the TTL would hide most of it.
+            WorkKind::Continuous => ended.saturating_add(backoff),
+            _ => started.saturating_add(backoff),
+        };
+        earliest.max(ended)
     }
 }

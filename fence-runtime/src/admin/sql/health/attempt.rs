@@ -5,11 +5,16 @@ use super::Clock;
 use crate::{
     admin::sql::delays,
     db::Dialect,
-    work::{plan::continuous::STABLE_AFTER, sql::transitions},
+    work::{
+        plan::{continuous::STABLE_AFTER, phase::REPEATED_CRASH_BACKOFFS},
+        sql::transitions,
+    },
 };
 
 /// The attempts since the latest step or request.
 pub(super) const COUNTED_ATTEMPTS: &str = "w.attempts - w.forgiven_attempts";
+/// The end of the latest attempt, or its start if it has not reported an end.
+const STORED_END: &str = "(w.retry_at - COALESCE(w.backoff, 0))";
 /// The lease's latest run is the first attempt at the work `o`.
 pub(super) const IS_FIRST_RUN: &str =
     "o.state = 'running' AND o.attempts = 1 AND o.owner_token = l.owner_token";
@@ -47,10 +52,8 @@ impl Attempt {
         let is_waiting = format!("(w.state IN ('waiting', 'running') AND NOT {is_running})");
         let is_exhausted =
             format!("({is_waiting} AND ({COUNTED_ATTEMPTS} >= w.max_attempts) IS TRUE)");
-        let stored_end = "w.retry_at - COALESCE(w.backoff, 0)";
-        let ended_at = format!(
-            "CASE WHEN {has_lease} AND {until} > {stored_end} THEN {until} ELSE {stored_end} END"
-        );
+        let has_expired = format!("{has_lease} AND {until} > {STORED_END}");
+        let ended_at = format!("CASE WHEN {has_expired} THEN {until} ELSE {STORED_END} END");
         let outcome = format!(
             "CASE WHEN w.state <> 'running' OR {is_running} THEN w.outcome \
              WHEN {until} = 0 AND (l.owner_token = w.owner_token \
@@ -59,8 +62,10 @@ impl Attempt {
             dialect.bytewise("l.outcome")
         );
         let due_at = format!(
-            "CASE WHEN {outcome} = 'lost' THEN {} ELSE w.retry_at END",
-            retry_after_loss(&ended_at)
+            "CASE WHEN {has_expired} THEN {} \
+             WHEN {COUNTED_ATTEMPTS} <= 1 AND {outcome} = 'lost' THEN {STORED_END} \
+             ELSE w.retry_at END",
+            retry_after_loss(&until)
         );
         let retry_at = format!(
             "CASE WHEN {is_waiting} AND NOT {is_exhausted} AND w.retry_at IS NOT NULL \
@@ -73,14 +78,15 @@ impl Attempt {
 }
 
 /// As the function of that name in [`phase`](crate::work::plan::phase).
-fn retry_after_loss(ended_at: &str) -> String {
-    let backoff = "COALESCE(w.backoff, 0)";
-    let lasted = format!("{ended_at} - w.started_at");
+fn retry_after_loss(expiry: &str) -> String {
+    let slowed = format!("{STORED_END} + {REPEATED_CRASH_BACKOFFS} * w.backoff");
     format!(
-        "{ended_at} + CASE WHEN {COUNTED_ATTEMPTS} <= 1 THEN 0 \
-            WHEN w.kind = 'continuous' \
-                THEN CASE WHEN {lasted} >= {STABLE_AFTER} THEN 0 ELSE {backoff} END \
-            WHEN {lasted} >= {backoff} THEN 0 \
-            WHEN {lasted} > 0 THEN {backoff} - ({lasted}) ELSE {backoff} END"
+        "CASE WHEN w.kind = 'occurrence' AND w.attempts = 1 AND l.outcome = 'lost' \
+                AND {slowed} > {expiry} THEN {slowed} \
+            WHEN {COUNTED_ATTEMPTS} <= 1 THEN {expiry} \
+            WHEN w.kind = 'continuous' AND {expiry} - {STORED_END} < {STABLE_AFTER} \
+                THEN {expiry} + COALESCE(w.backoff, 0) \
+            WHEN w.kind <> 'continuous' AND w.retry_at > {expiry} THEN w.retry_at \
+            ELSE {expiry} END"
     )
 }
