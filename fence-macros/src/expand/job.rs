@@ -77,6 +77,10 @@ pub(super) fn expand(job: &Job) -> TokenStream {
 
             #computed_options
 
+            fn error(&self) -> fn(&Self::Returns) -> #rt::JobError<'_> {
+                |__result| #rt::returned(__result).fence_error()
+            }
+
             async fn run(self, ctx: &Self::Context) -> Self::Returns {
                 #lease_checks
                 #checks

@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
-    let Job { item: Item { attrs, vis, sig, body }, options, context, params, .. } = job;
+    let Job { item: Item { attrs, vis, sig, body }, options, context, returns, params, .. } = job;
     let krate = &options.krate;
     let (private, rt) = (quote!(#krate::__private), quote!(__fence));
     let hygiene = sig.ident.span().resolved_at(Span::mixed_site());
@@ -46,6 +46,7 @@ pub(super) fn expand(job: &Job, receiver: &Receiver) -> TokenStream {
                     Self::#function #generics (#arguments.#last, __ctx, #(#arguments.#fields),*)
                         .await
                 },
+                |__result: &#returns| #rt::returned(__result).fence_error(),
                 __options,
             )
         },

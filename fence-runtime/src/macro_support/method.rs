@@ -2,7 +2,7 @@
 
 use std::{any::type_name, marker::PhantomData};
 
-use super::{Body, Job};
+use super::{Body, Job, JobError};
 use crate::base::model::{lease::LeaseOptions, work::Work};
 
 /// Builds a job from a method's arguments, including `self`, and from closures over them.
@@ -12,9 +12,13 @@ pub fn method<A, L, C, R, F: AsyncFnOnce(A, &C) -> R>(
     work: fn(&A) -> Work,
     options: fn(&A, LeaseOptions) -> LeaseOptions,
     run: F,
+    error: fn(&R) -> JobError<'_>,
     of_constructor: LeaseOptions,
 ) -> Job<Method<A, L, C, R, F>> {
-    Job(Method { arguments, lease, work, options, run, signature: PhantomData }, of_constructor)
+    Job(
+        Method { arguments, lease, work, options, run, error, signature: PhantomData },
+        of_constructor,
+    )
 }
 
 /// See [`method`].
@@ -24,6 +28,7 @@ pub struct Method<A, L, C, R, F> {
     work: fn(&A) -> Work,
     options: fn(&A, LeaseOptions) -> LeaseOptions,
     run: F,
+    error: fn(&R) -> JobError<'_>,
     signature: PhantomData<fn(&C) -> R>,
 }
 
@@ -64,6 +69,10 @@ impl<A: Send, L, C: 'static, R, F: for<'c> SendCall<A, &'c C, R>> Body for Metho
 
     fn options(&self, of_constructor: LeaseOptions) -> LeaseOptions {
         (self.options)(&self.arguments, of_constructor)
+    }
+
+    fn error(&self) -> fn(&R) -> JobError<'_> {
+        self.error
     }
 
     fn run(self, ctx: &C) -> impl Future<Output = R> + Send {

@@ -1,6 +1,7 @@
 //! Support for macro expansions. `private.rs` is mounted as `crate::__private`, and
 //! `method.rs` is its submodule.
 
+pub(crate) mod job_error;
 pub(crate) mod option_values;
 pub(crate) mod own_token;
 pub(crate) mod pool_write;

@@ -7,6 +7,7 @@ use crate::{
     base::model::start::{self, StartTime},
     db::Backend,
     lease::tx::terminal_write::Written,
+    run::ending::note_sources,
 };
 
 mod method;
@@ -27,6 +28,7 @@ pub use crate::{
     job::{FencedJob, Start, context::FenceCtx},
     lease::tx::fenced::FencedTx,
     macro_support::{
+        job_error::{JobError, returned},
         option_values::{Backoff, Count, Delay, Flag, Interval, backoff, set},
         own_token::{admit_token, token},
         pool_write::{Ask, Pass, ask, ask_type},
@@ -137,6 +139,9 @@ pub trait Body: Send + Sized {
         of_constructor
     }
 
+    /// Finds the error in a result, if its type has sources.
+    fn error(&self) -> fn(&Self::Returns) -> JobError<'_>;
+
     /// The function itself.
     fn run(self, ctx: &Self::Context) -> impl Future<Output = Self::Returns> + Send;
 }
@@ -176,8 +181,15 @@ where
         ctx: &FenceCtx<Self::Db, Self::Lease>,
         _: Start,
     ) -> impl Future<Output = Result<Self::Output, Self::Error>> + Send {
+        let find_error = self.0.error();
         let run = self.0.run(B::Context::given(ctx));
-        async move { run.await.outcome() }
+        async move {
+            let result = run.await;
+            if let Some(error) = find_error(&result) {
+                note_sources(ctx.run(), &*error);
+            }
+            result.outcome()
+        }
     }
 }
 

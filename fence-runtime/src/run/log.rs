@@ -18,6 +18,7 @@ use crate::{
             Telemetry,
             given_up::{Expected, GivenUp},
         },
+        text::error_line,
     },
     lease::{
         run_error::{Contended, RunError},
@@ -65,7 +66,7 @@ pub(super) fn end(run: &Run, verdict: &Verdict, error: &dyn fmt::Display, is_las
         return;
     }
     let what = if verdict.outcome == PANICKED { "panicked" } else { "failed" };
-    let error = error_text(error, LONGEST_ERROR);
+    let error = error_text(run, error, LONGEST_ERROR);
     macro_rules! log {
         ($level:ident, $($message:tt)+) => {
             $level!(target: TARGET, lease, job, work_key, attempt, error, $($message)+)
@@ -153,7 +154,7 @@ pub(super) fn given_up(
         is_required: row.required || RunWork::of(&run.id).has_steps(),
         ..given_up_event(&run.id.name, row, &reason)
     };
-    let error = error_text(error, LONGEST_ERROR);
+    let error = error_text(run, error, LONGEST_ERROR);
     Some(Expected {
         event,
         error,
@@ -202,7 +203,7 @@ pub(crate) fn not_started<T, E: fmt::Display>(
             error!(target: TARGET, lease, job, "not started: {error}");
         }
         Err(panic) => {
-            let error = error_text(message_of(panic), LONGEST_ERROR);
+            let error = error_line(message_of(panic), LONGEST_ERROR);
             error!(target: TARGET, lease, job, "the job has panicked: {error}");
         }
         Ok(_) => {}

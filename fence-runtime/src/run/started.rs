@@ -80,7 +80,7 @@ impl<'h> Started<'h> {
     fn ending(&self, verdict: &Verdict, error: &dyn Display) -> Ending {
         let outcome = match (verdict.outcome, &verdict.report) {
             (word @ (outcome::FAILED | outcome::PANICKED | outcome::UNKNOWN), _) => {
-                format!("{word}: {}", error_text(error, LONGEST_CAUSE))
+                format!("{word}: {}", error_text(self.holding.run(), error, LONGEST_CAUSE))
             }
             // Any other loss looks like a crash, because the database has ended the run.
             (word, Report::Lost(loss)) if loss.is_deliberate() => format!("{word}: {loss}"),

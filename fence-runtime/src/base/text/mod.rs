@@ -1,6 +1,10 @@
 //! Bounds and cleans text from users and servers before it reaches an error, a log or a row.
 
-use std::fmt::{self, Write};
+use std::{
+    error::Error,
+    fmt::{self, Write},
+    iter::successors,
+};
 
 pub(crate) mod command;
 mod passwords;
@@ -10,17 +14,50 @@ pub(crate) use passwords::hide_passwords;
 
 /// How many characters of an error are read. A secret is masked before the text is cut.
 const LONGEST_ERROR: usize = 10_000;
+/// A chain of sources can be a circle.
+const MOST_SOURCES: usize = 100;
 /// In bytes. A shorter repetition, as in `7: 7`, may be data.
 const SHORTEST_CAUSE: usize = 10;
 /// In parts between colons. Without a limit, the search for repetitions takes cubic time.
 const LONGEST_CAUSE: usize = 32;
 
-/// All lines of an error as one, without secrets. With its `…`, it has at most `most` characters.
+/// All lines of an error as one, without secrets, and with at most `most` characters.
 pub(crate) fn error_line(error: impl fmt::Display, most: usize) -> String {
-    let text = excerpt(format_args!("{error:#}"), LONGEST_ERROR);
-    let text = hide_credentials(&Vec::from_iter(text.split_whitespace()).join(" "));
-    let text = without_repeated_causes(&text);
-    if text.chars().count() > most { excerpt(text, most - 1) } else { text }
+    error_chain(&error, &[], most)
+}
+
+/// As [`error_line`], followed by those of its [`sources`] that it does not display itself. A long
+/// text loses its middle, because the root cause is at its end.
+pub(crate) fn error_chain(error: &dyn fmt::Display, sources: &[String], most: usize) -> String {
+    let end = most * 2 / 5;
+    let mut text = masked_line(format_args!("{error:#}"));
+    for source in sources {
+        if !text.contains(source.trim_end_matches('…')) {
+            text = format!("{text}: {}", excerpt(source, end - 1));
+        }
+    }
+    let mut text = without_repeated_causes(&text);
+    let starts = Vec::from_iter(text.char_indices().map(|(at, _)| at));
+    if starts.len() > most {
+        text.replace_range(starts[most - end - 1]..starts[starts.len() - end], "…");
+    }
+    text
+}
+
+/// The text of each error in the chain of `source()`, without secrets.
+pub(crate) fn sources(error: &dyn Error) -> Vec<String> {
+    let chain = successors(error.source(), |&cause| cause.source());
+    chain.take(MOST_SOURCES).map(|cause| masked_line(format_args!("{cause}"))).collect()
+}
+
+fn masked_line(text: fmt::Arguments<'_>) -> String {
+    let text = excerpt(text, LONGEST_ERROR);
+    let line = hide_credentials(&Vec::from_iter(text.split_whitespace()).join(" "));
+    if text.chars().count() <= LONGEST_ERROR {
+        return line;
+    }
+    // The part of a secret before the cut may no longer look like one.
+    excerpt(&line, line.chars().count() / 2)
 }
 
 /// For one line from a job. A text with commands or keys to copy takes [`hide_passwords`] alone.
@@ -143,6 +180,28 @@ mod tests {
         ] {
             assert_eq!(error_line(error, 100), stored);
         }
-        assert_eq!(error_line("a://u:secret@db/name", 10), "a://u:***…");
+        assert_eq!(error_line("a://u:secret@db/name", 15), "a://u:**…b/name");
+    }
+
+    #[test]
+    fn a_long_error_keeps_its_cause() {
+        let cause = "Connection refused".to_owned();
+        let displayed = error_line(format!("{}: {cause}", "body ".repeat(200)), 100);
+        let endless = fmt::from_fn(|f| {
+            loop {
+                f.write_str("body ")?;
+            }
+        });
+        let long_source = ["reply ".repeat(500), cause.clone()];
+        for line in [displayed, error_chain(&endless, &long_source, 100)] {
+            assert_eq!(line.chars().count(), 100);
+            assert!(line.starts_with("body body") && line.ends_with(&cause), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_cut_shows_no_part_of_a_secret() {
+        let text = format!("{} postgres://u:secret@db", "a".repeat(LONGEST_ERROR - 18));
+        assert!(error_line(text, 100).ends_with("aaa…"));
     }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Run {
     pub(crate) starts_at: Option<Instant>,
     /// Set when the job's body ends or begins to linger, whichever comes first.
     pub(crate) body_end: OnceLock<BodyEnd>,
+    /// The texts of the sources of the error that the job has returned.
+    pub(crate) error_sources: OnceLock<Vec<String>>,
     /// The test kit may drop it, to simulate a crash.
     pub(crate) is_under_test: AtomicBool,
 }
@@ -66,6 +68,7 @@ impl Run {
             has_earlier_steps: false,
             may_follow_sessions: false,
             pools: OnceLock::new(),
+            error_sources: OnceLock::new(),
             id,
             info,
             reporting,

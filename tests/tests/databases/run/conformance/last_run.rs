@@ -97,7 +97,7 @@ async fn it_tells_how_the_last_run_ended<D: TestDb>(db: D) {
     fence.run(job(LEASE, |_| Box::pin(async { Err::<(), _>(Unspeakable) }))).await.unwrap_err();
     assert_eq!(outcome().await, "failed: its error panics when it is formatted");
     fence.run(job(LEASE, |_| Box::pin(async { Err::<(), _>(Endless) }))).await.unwrap_err();
-    assert_eq!(outcome().await, format!("failed: {}…", "🦀".repeat(489)));
+    assert_eq!(outcome().await, format!("failed: {}…{}…", "🦀".repeat(293), "🦀".repeat(195)));
 
     let dropped = Owner::start_on::<D>(&fence, "a", LEASE, FOR_GOOD, db.view()).await.unwrap();
     dropped.abort().await;
