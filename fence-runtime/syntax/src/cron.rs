@@ -105,6 +105,7 @@ fn stray_text(text: &str) -> Option<&'static str> {
         field.strip_prefix('/').is_some_and(|it| it.starts_with(|c: char| c.is_ascii_alphabetic()))
     };
     text.split_whitespace().find_map(|field| match field {
+        _ if crate::is_quoted(field) => Some(crate::QUOTED),
         _ if field.starts_with("CRON(") => Some("is inside `cron(…)`: write only the fields"),
         _ if field.starts_with('#') => Some("has a comment: remove it"),
         _ if is_path(field) => Some("has a command: write only the fields"),

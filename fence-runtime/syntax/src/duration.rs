@@ -31,6 +31,7 @@ pub enum ShortClock {
 enum Invalid {
     Syntax,
     Negative,
+    Quoted,
     NoUnit,
     UnknownUnit(String),
     MonthsOrMinutes,
@@ -56,6 +57,8 @@ pub fn parse(text: &str, short_clock: ShortClock) -> Result<Duration, String> {
 fn total(text: &str, short_clock: ShortClock) -> Result<Duration, Invalid> {
     let terms = if text.starts_with(['-', '−']) {
         return Err(Invalid::Negative);
+    } else if crate::is_quoted(text) {
+        return Err(Invalid::Quoted);
     } else if text.contains(':') {
         clock(text, short_clock)?
     } else if let Some(rest) = text.strip_prefix(['P', 'p']) {
@@ -189,6 +192,7 @@ impl fmt::Display for Invalid {
         const MONTHLY: &str = "for monthly work, use `cron = \"@monthly\"` or `once = \"{month}\"`";
         match self {
             Self::Syntax => write!(f, "is not a duration: write a number followed by {UNITS}"),
+            Self::Quoted => f.write_str(crate::QUOTED),
             Self::Negative => f.write_str("cannot be negative"),
             Self::NoUnit => write!(f, "has a number without a unit: add {UNITS}"),
             Self::UnknownUnit(name) => write!(f, "has the unknown unit `{name}`: use {UNITS}"),

@@ -15,3 +15,10 @@ pub mod start;
 pub mod zone;
 #[cfg(all(test, feature = "cron"))]
 mod zone_tests;
+
+/// A value from an environment file often keeps its quotes, as with `docker run --env-file`.
+fn is_quoted(text: &str) -> bool {
+    text.trim_start().starts_with(['"', '\''])
+}
+
+const QUOTED: &str = "has quotation marks in its value: remove the quotes";

@@ -5,6 +5,9 @@
 pub fn start_time(text: &str) -> Result<(String, Option<i64>), String> {
     parse(text.trim()).ok_or_else(|| {
         let text: String = text.chars().take(60).collect();
+        if crate::is_quoted(&text) {
+            return format!("`starts` ({text:?}) {}", crate::QUOTED);
+        }
         format!(
             "`starts` ({text:?}) is not a time from 1970 to 4999: write \"2027-03-01\", \
              \"2027-03-01T06:00\" or \"2027-03-01T06:00:00Z\""

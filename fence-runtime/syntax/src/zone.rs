@@ -35,6 +35,9 @@ pub fn find(databases: [&TimeZoneDatabase; 2], name: &str) -> Result<TimeZone, S
     if name.len() > MAX_ZONE_BYTES {
         return Err(format!("`tz` has {} bytes: {FIX}", name.len()));
     }
+    if crate::is_quoted(name) {
+        return Err(format!("`tz` ({name:?}) {}", crate::QUOTED));
+    }
     let is_one_of = |names: &[&str]| names.iter().any(|other| name.eq_ignore_ascii_case(other));
     if is_one_of(&["local", "localtime", "posixrules"]) {
         return Err(format!("`tz` ({name:?}) can differ between replicas: {FIX}"));

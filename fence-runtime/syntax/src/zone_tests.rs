@@ -54,3 +54,19 @@ fn mistakes_name_their_fix() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_value_that_has_kept_its_quotes_gets_that_advice() {
+    for quote in ['"', '\''] {
+        let quoted = |text: &str| format!("{quote}{text}{quote}");
+        let errors = [
+            zone(&quoted("Europe/Berlin")).err(),
+            crate::cron::expression(&quoted("0 2 * * *")).err(),
+            crate::start::start_time(&quoted("2027-03-01")).err(),
+            crate::duration::parse(&quoted("1h"), crate::duration::ShortClock::Ambiguous).err(),
+        ];
+        for error in errors.map(Option::unwrap) {
+            assert!(error.ends_with("remove the quotes"), "{error}");
+        }
+    }
+}
