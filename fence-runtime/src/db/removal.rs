@@ -6,11 +6,12 @@
 use async_trait::async_trait;
 
 use super::{
-    Conn, Sql, Tables, Values, fetch,
+    Conn, Sql, Tables, Values, fetch, now,
     objects::{self, LEASES, MIGRATIONS},
     protect::joined,
     statements,
 };
+use crate::base::text::quoted;
 
 /// Replaces the name of fence's schema, and its dot, in the SQL of a view, routine or trigger.
 pub(super) const OWN_SCHEMA: &str = "fence_own_schema_";
@@ -50,6 +51,10 @@ pub trait Removal: Sql {
     fn find_triggers(&self, tables: &Tables) -> String;
     /// Selects the kind and the name, as `name`, of each other object that uses one of fence's.
     fn find_dependents(&self, tables: &Tables) -> String;
+    /// The same for the objects whose text the server hides from this login.
+    fn find_unreadable(&self, _tables: &Tables) -> Option<String> {
+        None
+    }
     /// The name and the SQL of each step. They fail before they drop anything if a lease is held or
     /// an object depends on fence, and no run can start after that check. Without `triggers`, they
     /// either find the triggers themselves, or fail in the same way if there are any.
@@ -90,6 +95,10 @@ pub(crate) struct Installation {
     /// At most ten.
     pub(crate) held_leases: Vec<String>,
     pub(crate) dependents: Vec<String>,
+    /// They may be dependents too.
+    pub(crate) unreadable: Vec<String>,
+    /// Describes the run that has started last. Its replica may still be up.
+    pub(crate) latest_run: Option<String>,
     /// A later release has migrated it, so it may have objects that this one does not know.
     pub(crate) is_newer: bool,
 }
@@ -107,8 +116,13 @@ impl Installation {
             contents: Vec::new(),
             held_leases: Vec::new(),
             dependents: names(conn, &dialect.find_dependents(tables)).await?,
+            unreadable: Vec::new(),
+            latest_run: None,
             is_newer: false,
         };
+        if let Some(sql) = dialect.find_unreadable(tables) {
+            found.unreadable = names(conn, &sql).await?;
+        }
         if let Some(sql) = dialect.find_routines(tables) {
             found.objects += names(conn, &sql).await?.len();
         }
@@ -129,6 +143,10 @@ impl Installation {
             let sql = FIND_HELD_LEASES.inline(tables, &Values::default());
             found.held_leases = names(conn, &sql).await?;
         }
+        // The lease table of format 1 has no holder.
+        if exists(LEASES) && exists("fenced_job_done") {
+            found.latest_run = latest_run(conn, tables).await?;
+        }
         if exists(MIGRATIONS) {
             let (records, known) = (tables.migrations(), dialect.migrations().len());
             let sql = format!("SELECT 1 FROM {records} WHERE version > {known}");
@@ -136,6 +154,22 @@ impl Installation {
         }
         Ok(found)
     }
+}
+
+async fn latest_run(conn: &mut Conn, tables: &Tables) -> sqlx::Result<Option<String>> {
+    let dialect = tables.dialect;
+    let sql = format!(
+        "SELECT lease_name AS name, {} AS holder, {} AS started FROM {} WHERE holder <> '' \
+         ORDER BY acquired_at DESC LIMIT 1",
+        dialect.bytewise("holder"),
+        dialect.micros("acquired_at"),
+        tables.leases()
+    );
+    let Some(row) = fetch(conn, &sql).await?.pop() else { return Ok(None) };
+    let minutes = now(conn).await?.saturating_sub(row.int("started")?).max(0) / 60_000_000;
+    let lease = quoted(&row.text("name")?, 190);
+    let holder = quoted(&row.text("holder")?, 190);
+    Ok(Some(format!("The latest run started {minutes} min ago, on lease {lease} by {holder}.")))
 }
 
 async fn names(conn: &mut Conn, sql: &str) -> sqlx::Result<Vec<String>> {
@@ -149,16 +183,19 @@ pub(super) fn literals(tables: &Tables, names: impl IntoIterator<Item: AsRef<str
 
 /// An expression: the regular expression for a use of one of fence's objects, in SQL that has
 /// [`OWN_SCHEMA`], no quotes around names, and a space at each end. A name without a schema counts
-/// if the condition `is_in_schema` holds.
-pub(super) fn use_pattern(
-    tables: &Tables,
-    routines: &[&'static str],
-    is_in_schema: &str,
-) -> String {
-    let names = joined(objects::relations().chain(routines.iter().copied()), "|", str::to_owned);
+/// if the condition `may_be_own` holds.
+///
+/// It begins with the word that begins every name, so that a search skips the other text. MySQL
+/// would otherwise exceed its limit of steps in a long routine.
+pub(super) fn use_pattern(tables: &Tables, routines: &[&'static str], may_be_own: &str) -> String {
+    const WORD: &str = "fence";
+    const BOUNDARY: &str = "[^a-z0-9_.-]";
+    let names = objects::relations().chain(routines.iter().copied());
+    let endings = joined(names, "|", |name| name.trim_start_matches(WORD).to_owned());
+    let start = format!("{}{WORD}", tables.parts().1);
     format!(
-        "CONCAT('[^a-z0-9_.-]({OWN_SCHEMA})', CASE WHEN {is_in_schema} THEN '?' ELSE '' END, \
-         '{}({names})[^a-z0-9_]')",
-        tables.parts().1
+        "CONCAT('{WORD}((?<={BOUNDARY}{OWN_SCHEMA}{start})', \
+         CASE WHEN {may_be_own} THEN '|(?<={BOUNDARY}{start})' ELSE '' END, \
+         ')({endings})[^a-z0-9_]')"
     )
 }

@@ -28,6 +28,10 @@ pub struct Uninstall {
     pub contents: Vec<(&'static str, u64)>,
     /// The tables that lose their protection.
     pub protected_tables: Vec<String>,
+    /// The objects whose text the server hides, so that they may depend on fence.
+    pub unreadable: Vec<String>,
+    /// A sentence about the run that has started last.
+    pub latest_run: Option<String>,
     /// Why the removal would be refused now, with the fix.
     pub obstacles: Vec<String>,
     /// The statements, which repeat the checks for obstacles. They begin no transaction.
@@ -72,8 +76,8 @@ impl<DB: Backend> FenceBuilder<DB> {
 async fn plan(conn: &mut Conn, tables: &Tables) -> sqlx::Result<Result<Uninstall, Error>> {
     if let Some(grant) = tables.dialect.missing_grant(conn, tables).await? {
         let message = format!(
-            "this user may not see or drop all of fence's objects: connect as the owner of the \
-             database, or have it run: {grant}"
+            "this user may not see or drop all of fence's objects: connect as the user who has \
+             created them, or have an administrator run: {grant}"
         );
         return Ok(Err(Error::new(ErrorKind::Schema, message)));
     }
@@ -100,6 +104,8 @@ async fn plan(conn: &mut Conn, tables: &Tables) -> sqlx::Result<Result<Uninstall
         obstacles: held.chain(dependents).collect(),
         protected_tables: BTreeSet::from_iter(protected).into_iter().collect(),
         contents: found.contents,
+        unreadable: found.unreadable,
+        latest_run: found.latest_run,
         sql: steps.into_iter().map(|(_, sql)| sql).collect(),
     }))
 }

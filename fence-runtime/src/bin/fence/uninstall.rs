@@ -18,6 +18,9 @@ pub(crate) async fn run(db: &Database<'_>, args: UninstallArgs) -> Result<Report
     each!(db.pool, pool => {
         let builder = db.builder(pool, Setup::default());
         let plan = builder.plan_uninstall().await.map_err(|error| db.explain(error))?;
+        for object in &plan.unreadable {
+            log(&format!("warning: this user cannot read {object}, which breaks if it uses fence"));
+        }
         if args.print {
             plan.obstacles.iter().for_each(|it| log(&format!("warning: the SQL fails while {it}")));
             let script = plan.sql.iter().map(|sql| format!("{sql};\n")).collect::<String>();
@@ -34,6 +37,7 @@ pub(crate) async fn run(db: &Database<'_>, args: UninstallArgs) -> Result<Report
             return Err(refusal(&plan.obstacles));
         }
         log_losses(&plan.lease_table, &plan.contents, &plan.protected_tables);
+        plan.latest_run.iter().for_each(|run| log(run));
         if args.yes { log(STOP_REPLICAS) } else { confirm(STOP_REPLICAS).await? }
         if let Err(error) = builder.uninstall(&plan).await {
             // A run may have started since the plan. The SQL's own error does not always name it.

@@ -5,21 +5,30 @@
 //! is interrupted. The lease table goes last.
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
-use super::{
-    My, bytes,
-    protect::{gives, grants},
-};
+use super::{My, bytes, protect::grants};
 use crate::db::{
     Conn, Setup, Sql, Tables, fetch,
     objects::{self, LEASES, MYSQL_ROUTINES, TABLES, VIEWS},
-    protect::{Table, identifier, joined},
+    protect::{identifier, joined},
     removal::{OWN_SCHEMA, Removal, STOP_AT_ERROR, Trigger, literals, use_pattern},
 };
 
-/// On the whole database. The server hides triggers, routines and the text of views otherwise.
-const PRIVILEGES: [&str; 8] =
-    ["SELECT", "INSERT", "CREATE", "ALTER", "DROP", "TRIGGER", "SHOW VIEW", "ALTER ROUTINE"];
+/// The privileges on the whole database, without which the server also hides triggers, routines,
+/// events and the text of views. The server denies each statement to a login that lacks its
+/// privilege. None changes anything, because `{}` does not exist.
+const PRIVILEGES: [(&str, &str); 9] = [
+    ("SELECT", "SELECT 1 FROM {}"),
+    ("INSERT", "INSERT INTO {} VALUES ()"),
+    ("CREATE", "CREATE TABLE {}_copy LIKE {}"),
+    ("ALTER", "ALTER TABLE {} COMMENT ''"),
+    ("DROP", "DROP TABLE {}"),
+    ("TRIGGER", "CREATE TRIGGER {} BEFORE INSERT ON {} FOR EACH ROW DO 0"),
+    ("SHOW VIEW", "SHOW CREATE VIEW {view}"),
+    ("ALTER ROUTINE", "DROP PROCEDURE {}"),
+    ("EVENT", "DROP EVENT {}"),
+];
 
 /// Runs the text in `@fence_sql`. A script has no other way to skip a statement.
 const EXECUTE: &str =
@@ -51,6 +60,20 @@ impl Removal for My {
 
     fn find_dependents(&self, tables: &Tables) -> String {
         format!("{};\n{}", reveal_views(tables), dependents(tables))
+    }
+
+    fn find_unreadable(&self, tables: &Tables) -> Option<String> {
+        let schema = schema(tables);
+        Some(format!(
+            "SELECT CONCAT('routine ', ROUTINE_SCHEMA, '.', ROUTINE_NAME) AS name
+               FROM information_schema.ROUTINES
+              WHERE ROUTINE_DEFINITION IS NULL AND ROUTINE_SCHEMA NOT IN ('mysql', 'sys')
+                AND NOT (ROUTINE_SCHEMA = {schema} AND ROUTINE_NAME IN ({}))
+             UNION SELECT CONCAT('view ', TABLE_SCHEMA, '.', TABLE_NAME)
+               FROM information_schema.VIEWS WHERE TABLE_SCHEMA = {schema} AND VIEW_DEFINITION = ''
+              ORDER BY 1",
+            literals(tables, MYSQL_ROUTINES)
+        ))
     }
 
     fn removal(
@@ -94,16 +117,62 @@ impl Removal for My {
         conn: &mut Conn,
         tables: &Tables,
     ) -> sqlx::Result<Option<String>> {
-        let conn = conn.typed::<Self>();
-        let (grants, quoted) = (grants(conn).await?, tables.parts().0);
-        let database = Table { schema: quoted.trim_matches('`').to_owned(), ..Table::default() };
-        let has = |privilege: &str| grants.iter().any(|[grant]| gives(grant, privilege, &database));
-        if PRIVILEGES.into_iter().all(has) {
-            return Ok(None);
+        let database = tables.parts().0;
+        let missing = format!("{database}.fence_{}", Uuid::new_v4().simple());
+        let mut grant = None;
+        for (_, statement) in PRIVILEGES {
+            let statement =
+                statement.replace("{}", &missing).replace("{view}", &tables.name(VIEWS[0]));
+            if is_denied(conn, &statement).await? {
+                grant = Some(format!("{} ON {database}.*", privileges(", ")));
+            }
         }
-        let login = self.login(conn).await?;
-        Ok(Some(format!("GRANT {} ON {quoted}.* TO {login};", PRIVILEGES.join(", "))))
+        if grant.is_none() && needs_system_user(conn, tables).await? {
+            grant = Some("SYSTEM_USER ON *.*".to_owned());
+        }
+        let Some(grant) = grant else { return Ok(None) };
+        Ok(Some(format!("GRANT {grant} TO {};", self.login(conn.typed::<Self>()).await?)))
     }
+}
+
+fn privileges(separator: &str) -> String {
+    PRIVILEGES.map(|(privilege, _)| privilege).join(separator)
+}
+
+async fn is_denied(conn: &mut Conn, statement: &str) -> sqlx::Result<bool> {
+    match fetch(conn, statement).await {
+        Err(error @ sqlx::Error::Database(_)) => Ok(conn.dialect().is_denied(&error)),
+        result => result.map(|_| false),
+    }
+}
+
+/// On MySQL, only a system user may drop the views and routines of another one, such as `root`.
+/// Whether a user is one shows only in the response to an ALTER of its routine that changes nothing.
+async fn needs_system_user(conn: &mut Conn, tables: &Tables) -> sqlx::Result<bool> {
+    let own_grants = grants(conn.typed::<My>()).await?;
+    if own_grants.iter().any(|[grant]| grant.contains("SYSTEM_USER")) {
+        return Ok(false);
+    }
+    let schema = schema(tables);
+    let of_others = format!(
+        "SELECT MIN(name) AS name FROM (
+            SELECT DEFINER, NULL AS name FROM information_schema.VIEWS
+             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME IN ({})
+            UNION SELECT DEFINER, ROUTINE_NAME FROM information_schema.ROUTINES
+             WHERE ROUTINE_SCHEMA = {schema} AND ROUTINE_NAME IN ({})) o
+         WHERE VERSION() NOT LIKE '%MariaDB%'
+           AND CAST(DEFINER AS BINARY) <> CAST(CURRENT_USER() AS BINARY) GROUP BY DEFINER",
+        literals(tables, VIEWS),
+        literals(tables, MYSQL_ROUTINES)
+    );
+    for definer in fetch(conn, &of_others).await? {
+        let Some(routine) = definer.opt_text("name")? else { return Ok(true) };
+        let alter = format!("ALTER PROCEDURE {}.{}", tables.parts().0, identifier('`', &routine));
+        if is_denied(conn, &alter).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The server records only foreign keys, so the text of everything else is searched.
@@ -180,7 +249,7 @@ fn check(tables: &Tables, triggers: Option<&[Trigger]>) -> String {
     );
     let mut statements = vec!["SET @fence_obstacle = NULL".to_owned()];
     if triggers.is_none() {
-        let message = format!("'this user needs {} on the database'", PRIVILEGES.join(" + "));
+        let message = format!("'this user needs {} on the database'", privileges(" + "));
         statements.push(obstacle(&message, format!("DUAL WHERE {}", lacks_privileges(tables))));
     }
     statements.extend([
@@ -259,10 +328,10 @@ fn lacks_privileges(tables: &Tables) -> String {
         UNION ALL SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.SCHEMA_PRIVILEGES
          WHERE {} LIKE TABLE_SCHEMA) p
      WHERE CAST(REPLACE(GRANTEE, CHAR(39), '') AS BINARY) = CAST(CURRENT_USER() AS BINARY)
-       AND PRIVILEGE_TYPE IN ({}))",
+       AND PRIVILEGE_TYPE IN ('{}'))",
         PRIVILEGES.len(),
         schema(tables),
-        joined(PRIVILEGES, ", ", |it| format!("'{it}'"))
+        privileges("', '")
     )
 }
 

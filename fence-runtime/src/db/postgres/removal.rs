@@ -40,7 +40,14 @@ impl Removal for Pg {
     /// drop a trigger of the service together with fence's table.
     fn find_dependents(&self, tables: &Tables) -> String {
         let (schema, namespace) = (schema(tables), namespace(tables));
-        let uses = use_pattern(tables, POSTGRES_ROUTINES, &format!("pronamespace = {namespace}"));
+        // The caller's search path decides what a bare name means. Only a routine beside another
+        // fence is taken to mean that one.
+        let may_be_own = format!(
+            "NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = pronamespace \
+             AND relnamespace <> {namespace} AND relname = {})",
+            literals(tables, [objects::LEASES])
+        );
+        let uses = use_pattern(tables, POSTGRES_ROUTINES, &may_be_own);
         format!(
             "WITH own_table AS (SELECT * FROM {}),
     own_routine AS (SELECT oid FROM {}),
@@ -59,7 +66,7 @@ impl Removal for Pg {
         UNION SELECT tableoid, oid FROM pg_trigger
          WHERE NOT tgisinternal AND tgrelid IN (SELECT oid FROM own_table)
         UNION SELECT tableoid, oid FROM pg_proc WHERE oid NOT IN (TABLE own_routine)
-           AND prosrc ILIKE '%fence%'
+           AND prosrc ILIKE '%fence%' AND {namespace} IS NOT NULL
            AND replace(concat(' ', replace(prosrc, '\"', ''), ' '), {schema} || '.', '{OWN_SCHEMA}')
                ~* {uses})
     SELECT replace(pg_describe_object(class, id, 0), 'rule _RETURN on ', '') AS name

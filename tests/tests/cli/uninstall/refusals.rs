@@ -6,6 +6,7 @@ use fence_tests::{
     app::eventually,
     parked::Parked,
     stepper::{processes, within},
+    users::{drop_user, new_user, url_as},
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
@@ -28,6 +29,18 @@ mod servers {
     }
 }
 
+mod search_path {
+    use super::*;
+
+    conformance! { on postgres: a_function_in_another_schema }
+}
+
+mod innodb {
+    use super::*;
+
+    conformance! { on mysql, mariadb: a_routine_that_is_long_or_hidden }
+}
+
 /// Both the command and the steps fail with this cause, and change nothing.
 async fn assert_refused<D: TestDb>(db: &D, cause: &[&str]) {
     let installed = objects(db).await;
@@ -46,6 +59,8 @@ async fn a_held_lease<D: TestDb>(db: D) {
     assert!(run.is_running());
     run.end().await;
     replica.released().await;
+    let holder = db.text("SELECT max(holder) FROM fenced_job_leases").await.unwrap();
+    fence(db.url(), "uninstall", 4).has(&["latest run", "\"afterwards\"", &holder]);
     fence(db.url(), "uninstall --yes", 0);
 }
 
@@ -183,8 +198,14 @@ async fn a_user_who_may_not_drop_everything<D: TestDb>(db: D) {
         assert_eq!(objects(&db).await, installed);
         return user.remove(&db).await;
     }
-    db.sql(format!("GRANT INSERT, CREATE, ALTER, DROP ON * TO {}", user.name)).await;
-    fence(&user.url, "uninstall --yes", 3).has(&["TRIGGER, SHOW VIEW, ALTER ROUTINE ON"]);
+    // Each privilege is needed, and a grant on other databases does not replace it.
+    let privileges = "INSERT, CREATE, ALTER, DROP, TRIGGER, SHOW VIEW, ALTER ROUTINE, EVENT";
+    db.sql(format!("GRANT ALL ON `app\\_test\\_%`.* TO {}", user.name)).await;
+    for missing in privileges.split(", ").chain(["TRIGGER"]) {
+        db.sql(format!("GRANT {privileges} ON * TO {}", user.name)).await;
+        db.sql(format!("REVOKE {missing} ON * FROM {}", user.name)).await;
+        fence(&user.url, "uninstall --yes", 3).has(&[&format!("{privileges} ON")]);
+    }
     let connect = async || {
         <<D::Db as sqlx::Database>::Connection as sqlx::Connection>::connect(&user.url)
             .await
@@ -195,16 +216,43 @@ async fn a_user_who_may_not_drop_everything<D: TestDb>(db: D) {
     assert!(error.message.contains("this user needs"), "{error}");
     assert_eq!(objects(&db).await, installed);
 
-    db.sql(format!("GRANT TRIGGER, SHOW VIEW, ALTER ROUTINE ON * TO {}", user.name)).await;
+    db.sql(format!("GRANT TRIGGER ON * TO {}", user.name)).await;
     let error = D::run(&mut connect().await, &check).await.unwrap_err();
     assert!(error.message.contains("is protected"), "{error}");
-    if db.is_mariadb() {
-        fence(&user.url, "uninstall --yes", 0);
-    } else {
-        // Only a system user may drop what `root` has created.
-        fence(&user.url, "uninstall --yes", 3).has(&["partly removed", "SYSTEM_USER"]);
-        fence(db.url(), "uninstall --yes", 0);
+    if !db.is_mariadb() {
+        // Only a system user may drop what another one has created.
+        let grant = format!("GRANT SYSTEM_USER ON *.* TO {}", user.name);
+        fence(&user.url, "uninstall --yes", 3).has(&["GRANT SYSTEM_USER ON *.* TO"]).lacks("lost:");
+        assert_eq!(objects(&db).await, installed);
+        db.sql(grant).await;
     }
+    fence(&user.url, "uninstall --yes", 0);
     assert!(!objects(&db).await.concat().contains("fence"));
     user.remove(&db).await;
+}
+
+async fn a_function_in_another_schema<D: TestDb>(db: D) {
+    db.fence().await;
+    db.sql(
+        "CREATE SCHEMA app; CREATE FUNCTION app.mine() RETURNS trigger LANGUAGE plpgsql
+         AS 'BEGIN PERFORM FROM fenced_job_leases; RETURN NEW; END'",
+    )
+    .await;
+    assert_refused(&db, &["app.mine", "depends on"]).await;
+}
+
+async fn a_routine_that_is_long_or_hidden<D: TestDb>(db: D) {
+    db.use_routines(true).await;
+    let owner = new_user(&db, 20).await;
+    let url = url_as(&db, &owner, "first");
+    fence(&url, "migrate", 0);
+    let body = "SET @a = geofence_id + 1; ".repeat(10_000);
+    db.sql(format!("CREATE PROCEDURE mine(geofence_id int) BEGIN {body} END")).await;
+    let removal = fence(&url, "uninstall --yes", 0);
+    let is_hidden = removal.count("cannot read routine") == 1;
+    assert!(is_hidden || db.is_mariadb());
+    // This user can read it.
+    db.fence().await;
+    fence(db.url(), "uninstall --yes", 0).lacks("cannot read");
+    drop_user(&db, &owner).await;
 }
