@@ -17,11 +17,11 @@ use crate::{
             run_end::outcome::{POSTPONED, SUCCEEDED},
         },
         order::Order,
-        text::excerpt,
+        text::{command, excerpt},
     },
     work::plan::{
         phase::Delay,
-        rows::{ScheduleRow, WorkRow},
+        rows::{JobState, ScheduleRow, WorkRow},
     },
 };
 
@@ -178,6 +178,7 @@ impl Jobs {
         let cause = conflict
             .or_else(|| self.lease_cause.clone().filter(|_| is_held_up))
             .or_else(|| cause(job, health, (latest, &own), next_run, clock, is_held));
+        let cause = latest.and_then(|it| self.pausing(it)).or(cause);
         let is_running = attempt.as_ref().is_some_and(|it| it.running);
         let has_extra_runs = has_periods && !job.required;
         let accepts_trigger = obstacle.is_none() && !is_running && (has_extra_runs || is_due);
@@ -195,7 +196,7 @@ impl Jobs {
         JobStatus {
             job: job.job.clone(),
             health,
-            cause: latest.and_then(|it| self.pausing(it)).or(cause).map(clean),
+            cause: cause.map(|cause| clean(cause) + &after_repair(job)),
             schedule: describe_schedule(job).map(clean),
             request_id: None,
             retired: job.is_retired() && !job.is_disabled(),
@@ -237,6 +238,16 @@ impl Conflict {
              lease and a new `starts`. `fence dismiss` closes a conflict that is fixed"
         )
     }
+}
+
+/// A job that has never had a valid schedule may be gone after its repair, or have another name or
+/// lease. No replica then knows its row.
+fn after_repair(job: &ScheduleRow) -> String {
+    if job.state != JobState::Rejected || job.schedule.is_some() {
+        return String::new();
+    }
+    let retire = command::action("retire", &[&job.lease_name], Some(("job", &job.job)));
+    format!(". If this entry stays after the fix, remove it with {retire}")
 }
 
 /// See [`JobStatus::schedule`].

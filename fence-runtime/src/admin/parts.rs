@@ -43,8 +43,8 @@ impl JobSummary {
         split(|health| self.count(health), self.unfinished_leases)
     }
 
-    /// Such as `5 overdue in all`, if some of those leases are in a more urgent part, and
-    /// `disabled on 3`.
+    /// Such as `5 overdue in all`, if some of those leases are in a more urgent part,
+    /// `running on 2` likewise, and `disabled on 3`.
     #[doc(hidden)]
     #[must_use]
     pub fn totals(&self) -> Vec<String> {
@@ -53,7 +53,15 @@ impl JobSummary {
         let hidden = totals.filter(|(total, health)| *total > self.count(*health));
         let hidden = hidden.map(|(total, health)| format!("{total} {health} in all"));
         let disabled = (self.disabled > 0).then(|| format!("disabled on {}", self.disabled));
-        hidden.chain(disabled).collect()
+        let running = self.is_also_running().then(|| format!("running on {}", self.with_run));
+        hidden.chain(running).chain(disabled).collect()
+    }
+
+    /// Whether it is running on a lease that counts under another health.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_also_running(&self) -> bool {
+        self.with_run > self.running
     }
 }
 

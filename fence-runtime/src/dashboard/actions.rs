@@ -2,7 +2,7 @@
 
 use axum::{
     Extension, Form,
-    extract::{Query, State},
+    extract::State,
     http::StatusCode,
     response::{Html, IntoResponse, Redirect, Response},
 };
@@ -41,7 +41,7 @@ pub(super) struct Confirmation {
 
 pub(super) async fn act(
     State(dashboard): State<Dashboard>,
-    Query(link): Query<Link>,
+    link: Link,
     actor: Option<Extension<Actor>>,
     Form(form): Form<Confirmation>,
 ) -> Response {

@@ -3,10 +3,11 @@
 use std::time::{Duration, SystemTime};
 
 use axum::{
-    extract::{Query, State},
-    http::StatusCode,
+    extract::{FromRequestParts, Query, State},
+    http::{StatusCode, request::Parts},
     response::{Html, IntoResponse, Response},
 };
+use tokio::sync::watch;
 use tracing::warn;
 
 use super::{
@@ -29,6 +30,7 @@ use crate::{
 };
 
 const TARGET: &str = "fence_runtime::dashboard";
+const NOT_SHOWN: &str = "This page cannot be shown";
 /// For all queries of a page together. The script's timeout is longer.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many paused leases the page of a job names.
@@ -47,7 +49,26 @@ impl From<Error> for Failure {
     }
 }
 
-pub(super) async fn show(State(dashboard): State<Dashboard>, Query(link): Query<Link>) -> Response {
+impl<S: Sync> FromRequestParts<S> for Link {
+    type Rejection = Response;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
+        let Ok(Query(mut link)) = Query::<Self>::try_from_uri(&request.uri) else {
+            let cause = "Its address has a parameter that the dashboard does not understand.";
+            let home = Self::default();
+            let page = Page::error(NOT_SHOWN, cause, "", &home);
+            let html = page.render(View { link: &home, has_actions: false }, None);
+            return Err((StatusCode::BAD_REQUEST, Html(html)).into_response());
+        };
+        // No name begins or ends with white space, but a pasted one may.
+        for name in [&mut link.lease, &mut link.job, &mut link.key].into_iter().flatten() {
+            *name = name.trim().to_owned();
+        }
+        Ok(link)
+    }
+}
+
+pub(super) async fn show(State(dashboard): State<Dashboard>, link: Link) -> Response {
     if let Some(asset) = &link.asset {
         return assets::serve(asset);
     }
@@ -59,10 +80,23 @@ pub(super) async fn show(State(dashboard): State<Dashboard>, Query(link): Query<
             (status, Page::outage(cause))
         }
         Err(Failure(status, cause)) => {
-            (status, Page::error("This page cannot be shown", &cause, "", &Link::default()))
+            (status, Page::error(NOT_SHOWN, &cause, "", &Link::default()))
         }
     };
     (status, Html(page.render(view, dashboard.label.as_deref()))).into_response()
+}
+
+/// For a dashboard that has not reached its database yet.
+pub(super) async fn show_outage(
+    State(cause): State<watch::Receiver<String>>,
+    link: Link,
+) -> Response {
+    if let Some(asset) = &link.asset {
+        return assets::serve(asset);
+    }
+    let page = Page::outage(cause.borrow().clone());
+    let html = page.render(View { link: &link, has_actions: false }, None);
+    (StatusCode::SERVICE_UNAVAILABLE, Html(html)).into_response()
 }
 
 pub(super) fn log_outage(error: &str) {
@@ -177,9 +211,12 @@ impl Dashboard {
         let mut only = health.as_deref().map(Part::parse).transpose()?;
         let query = after.iter().fold(query, StatusQuery::after).health(Health::ALL);
         let (counts, status) = match &only {
-            // The tiles count all leases, and this tab lists the paused ones of any health.
+            // The tiles count all leases, and these tabs list those of any health.
             Some(part) if part.health == Health::Paused => {
                 (self.admin.counts(&query).await?, self.admin.status(&query.paused()).await?)
+            }
+            Some(part) if part.health == Health::Running => {
+                (self.admin.counts(&query).await?, self.admin.status(&query.held()).await?)
             }
             Some(part) => self.admin.counted_status(&query.part(part)).await?,
             None => self.admin.counted_status(&query).await?,

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use axum::{Router, middleware::from_fn, routing::get};
+use tokio::sync::watch;
 
 use crate::admin::Admin;
 
@@ -71,6 +72,16 @@ impl Dashboard {
     /// As [`local_router`](Self::local_router), with `/metrics` behind the same check.
     pub fn local_router_with_metrics(self) -> Router {
         self.metrics_router().merge(self.routes()).route_layer(from_fn(guards::local_host))
+    }
+
+    /// Only for the `fence` command, until it can build an [`Admin`]. Each page shows the `cause`.
+    #[doc(hidden)]
+    pub fn local_outage_router(cause: watch::Receiver<String>) -> Router {
+        Router::new()
+            .fallback(handlers::show_outage)
+            .layer(from_fn(guards::same_origin))
+            .layer(from_fn(guards::local_host))
+            .with_state(cause)
     }
 
     fn routes(self) -> Router {

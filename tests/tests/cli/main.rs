@@ -7,6 +7,7 @@
 mod actions;
 mod advice;
 mod cancel;
+mod causes;
 #[cfg(feature = "servers")]
 mod certificates;
 mod clock;
@@ -27,6 +28,7 @@ mod protection;
 mod raise_floor;
 mod raise_floor_races;
 mod reading;
+mod running;
 mod scale;
 mod second_fence;
 mod setup;

@@ -24,6 +24,7 @@ pub(crate) struct JobPart {
     pub(crate) retired: u64,
     pub(crate) disabled: u64,
     pub(crate) with_pause: u64,
+    pub(crate) with_run: u64,
     pub(crate) late: u64,
     pub(crate) unfinished: u64,
     pub(crate) unfinished_leases: u64,
@@ -43,7 +44,7 @@ pub(crate) struct JobPart {
 
 const COLUMNS: &str = "health leases schedules retired with_pause late unfinished open_work \
                        valid_schedules conflicts requests requested_at next_at succeeded_at \
-                       unfinished_leases due_since failed_at disabled";
+                       unfinished_leases due_since failed_at disabled with_run";
 
 fn select(dialect: Dialect, job: &str, known: &[(&str, &str)], rest: &str) -> Select<JobPart> {
     let value = |name: &str| known.iter().find(|it| it.0 == name).map_or("NULL", |it| it.1);
@@ -64,6 +65,7 @@ fn decode(row: &Row) -> Result<JobPart, sqlx::Error> {
         retired: count("retired")?,
         disabled: count("disabled")?,
         with_pause: count("with_pause")?,
+        with_run: count("with_run")?,
         late: count("late")?,
         unfinished: count("unfinished")?,
         unfinished_leases: count("unfinished_leases")?,
@@ -125,8 +127,10 @@ pub(crate) fn parts(
         "w.job",
         &[("requests", "COUNT(*)"), ("requested_at", "MIN(w.requested_at)")],
         &format!(
-            "{} w WHERE w.request_id IS NOT NULL AND {} GROUP BY w.job LIMIT {limit}",
+            "{} w{} WHERE w.request_id IS NOT NULL AND NOT {} AND {} GROUP BY w.job LIMIT {limit}",
             tables.work(),
+            health::lease_of(tables, "w"),
+            health::of_work(tables, clock).is_running,
             scope("w")
         ),
     );
@@ -156,7 +160,7 @@ fn notable(tables: &Tables, clock: &Clock, filter: &Filter, limit: usize) -> Sel
     let schedules = format!(
         "SELECT s.lease_name AS lease_name, s.job AS job, {of_schedule} AS health, \
             {} AS with_pause, {} AS late, 0 AS unfinished, 0 AS open_work, \
-            {no_time} AS retry, {no_time} AS failed_at, {no_time} AS due_since \
+            {no_time} AS retry, {no_time} AS failed_at, {no_time} AS due_since, 0 AS with_run \
          FROM {} WHERE {} AND ({} OR l.paused IS NOT NULL)",
         has_pause("s"),
         flag(&format!("{of_schedule} = {}", Health::Overdue as u8)),
@@ -164,8 +168,9 @@ fn notable(tables: &Tables, clock: &Clock, filter: &Filter, limit: usize) -> Sel
         filter.scope(tables, clock, "s"),
         health::is_notable_schedule(tables, clock),
     );
-    let Work { is_listed, is_delayed, is_overdue, retry_at, health, last_error, .. } =
-        health::of_work(tables, clock);
+    let Work {
+        is_listed, is_delayed, is_overdue, is_running, retry_at, health, last_error, ..
+    } = health::of_work(tables, clock);
     let waits_until = delays::waits_until(clock);
     let is_failure = failures::is_failure(&last_error);
     let due_since = health::age::work_since(tables, clock);
@@ -179,10 +184,11 @@ fn notable(tables: &Tables, clock: &Clock, filter: &Filter, limit: usize) -> Sel
             MIN(CASE WHEN w.ordinal IS NOT NULL AND s.state = 'active' \
                 OR w.kind IN ('once', 'continuous') AND ({is_delayed} OR w.has_scheduler = 1) \
                 THEN {retry_at} END), \
-            MAX(CASE WHEN {is_failure} THEN w.updated_at END), MIN({due_since}) \
+            MAX(CASE WHEN {is_failure} THEN w.updated_at END), MIN({due_since}), MAX({}) \
          FROM {} WHERE {} AND {} GROUP BY w.lease_name, w.job",
         has_pause("w"),
         flag(&is_overdue),
+        flag(&is_running),
         health::work(tables, clock),
         filter.scope(tables, clock, "w"),
         is_shown(tables)
@@ -191,7 +197,7 @@ fn notable(tables: &Tables, clock: &Clock, filter: &Filter, limit: usize) -> Sel
         "SELECT u.job AS job, MIN(u.health) AS health, MAX(u.with_pause) AS with_pause, \
             MAX(u.late) AS late, SUM(u.unfinished) AS unfinished, \
             SUM(u.open_work) AS open_work, MIN(u.retry) AS retry, MAX(u.failed_at) AS failed_at, \
-            MIN(u.due_since) AS due_since \
+            MIN(u.due_since) AS due_since, MAX(u.with_run) AS with_run \
          FROM ({schedules} UNION ALL {work}) u GROUP BY u.lease_name, u.job"
     );
     select(
@@ -201,6 +207,7 @@ fn notable(tables: &Tables, clock: &Clock, filter: &Filter, limit: usize) -> Sel
             ("health", "j.health"),
             ("leases", "COUNT(*)"),
             ("with_pause", "SUM(j.with_pause)"),
+            ("with_run", "SUM(j.with_run)"),
             ("late", "SUM(j.late)"),
             ("unfinished", "SUM(j.unfinished)"),
             (
@@ -229,8 +236,9 @@ fn other_leases(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<JobPa
     let health = format!("CASE WHEN g.lease_name IS NULL THEN {of_finished} ELSE {health} END");
     let judged = format!(
         "SELECT g.*, {health} AS health, CASE WHEN {} THEN g.leases END AS with_pause, \
-            l.acquired_at FROM ({groups}) g{}",
+            CASE WHEN {} THEN 1 END AS with_run, l.acquired_at FROM ({groups}) g{}",
         health::is_lease_paused(clock),
+        health::is_held(tables.dialect, clock),
         health::lease_of(tables, "g")
     );
     let numbered = format!(
@@ -246,6 +254,7 @@ fn other_leases(tables: &Tables, clock: &Clock, filter: &Filter) -> Select<JobPa
             ("health", "j.health"),
             ("leases", "SUM(j.leases)"),
             ("with_pause", "SUM(j.with_pause)"),
+            ("with_run", "SUM(j.with_run)"),
             ("late", &format!("SUM(CASE WHEN j.health = {OVERDUE} THEN j.leases END)")),
             ("succeeded_at", &tables.dialect.micros("MAX(j.succeeded_at)")),
             ("failed_lease", &failed_lease),

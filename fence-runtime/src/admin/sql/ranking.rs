@@ -125,6 +125,8 @@ pub(crate) struct LeaseCount {
     pub(crate) used: u64,
     /// Those whose row is paused. While everything is paused, every row is.
     pub(crate) paused: u64,
+    /// Those that a run holds.
+    pub(crate) held: u64,
     /// Those that have unfinished work.
     pub(crate) listed: u64,
     /// Their units of unfinished work.
@@ -151,7 +153,9 @@ pub(crate) fn counts(
             CASE WHEN {is_used} IS NOT TRUE THEN g.health \
                 WHEN {own_health} < g.health THEN {own_health} ELSE g.health END AS health, \
             CASE WHEN {is_used} THEN 1 ELSE 0 END AS used, \
+            CASE WHEN {} THEN 1 ELSE 0 END AS held, \
             CASE WHEN {is_used} AND {} THEN 1 ELSE 0 END AS paused FROM ({}) g{} LIMIT {}",
+        health::is_held(dialect, clock),
         health::is_lease_paused(clock),
         ranked(tables, clock, filter, Healthy::Count),
         health::lease_of(tables, "g"),
@@ -163,7 +167,7 @@ pub(crate) fn counts(
         "SELECT r.*, {may_be_named} AS may_be_named, ROW_NUMBER() OVER ( \
             PARTITION BY r.health, {may_be_named} ORDER BY r.lease_name) AS place FROM ({leases}) r"
     );
-    let sums = ["used", "paused", "is_listed", "units", "lease_rows"]
+    let sums = ["used", "held", "paused", "is_listed", "units", "lease_rows"]
         .map(|column| format!("{} AS {column}", dialect.to_integer(&format!("SUM(c.{column})"))));
     let sql = format!(
         "SELECT c.health AS health, \
@@ -179,6 +183,7 @@ pub(crate) fn counts(
                 name: row.opt_text("name")?,
                 leases: row.count("leases")?,
                 used: row.count("used")?,
+                held: row.count("held")?,
                 listed: row.count("is_listed")?,
                 units: row.count("units")?,
                 lease_rows: row.count("lease_rows")?,

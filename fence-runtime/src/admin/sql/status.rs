@@ -52,6 +52,7 @@ pub(crate) struct NameFilter {
     pub(crate) lease: Option<String>,
     pub(crate) with_job: Option<String>,
     pub(crate) is_paused: bool,
+    pub(crate) is_held: bool,
     pub(crate) has_retired_job: bool,
 }
 
@@ -92,6 +93,10 @@ impl NameFilter {
                 is_shown(tables)
             )
         }));
+        if self.is_held {
+            let is_held = health::is_held(dialect, clock);
+            sets.push(format!("SELECT lease_name FROM {} l WHERE {is_held}", tables.leases()));
+        }
         sets.extend(
             self.has_retired_job
                 .then(|| format!("SELECT lease_name FROM {schedules} s WHERE {IS_REMOVED}")),

@@ -72,6 +72,7 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
         @if let Some(cause) = late.iter().find_map(|it| cause(it, "rejected")) {
             p.callout.bad #rejected { (cause) }
         }
+        @if let Some(cause) = late.iter().find_map(other_cause) { p.callout.warn #cause { (cause) } }
         @if !periods.periods.is_empty() {
             @let active = summary.map_or(0, |it| it.leases - it.retired - it.disabled);
             (periods::section(view, job, periods, active))
@@ -108,6 +109,12 @@ fn other_pauses(view: View<'_>, job: &str, facts: &Facts) -> Markup {
 /// The entry's cause, if it is of this kind.
 fn cause(job: &JobStatus, kind: &str) -> Option<String> {
     job.cause.as_deref().filter(|cause| cause.starts_with(kind)).map(sentence)
+}
+
+/// Why the entry is overdue, unless that is a conflict or a rejection.
+fn other_cause(job: &JobStatus) -> Option<String> {
+    let has_own_callout = cause(job, "conflict").or_else(|| cause(job, "rejected")).is_some();
+    cause(job, "").filter(|_| job.health.needs_operator() && !has_own_callout)
 }
 
 fn latest_failure(

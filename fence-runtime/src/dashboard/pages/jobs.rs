@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::{
     Page, Refresh, View,
     format::{count, last_success, moment, name},
-    widgets::{failure_text, health_badge, health_tone},
+    widgets::{failure_text, health_badge, health_tone, running_badge},
 };
 use crate::{
     admin::{Health, JobSummary, JobsPage},
@@ -51,7 +51,10 @@ pub(super) fn badge(job: &JobSummary) -> Markup {
     if job.is_disabled() && job.health == Health::Ok {
         return html! { span.badge.plain { "Disabled" } };
     }
-    health_badge(job.health, job.health.word(job.unfinished))
+    html! {
+        (health_badge(job.health, job.health.word(job.unfinished)))
+        (running_badge(job.health != Health::Running && job.with_run > 0))
+    }
 }
 
 pub(super) fn next_run(page: &JobsPage, job: &JobSummary) -> Markup {

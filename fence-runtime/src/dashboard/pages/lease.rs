@@ -10,6 +10,7 @@ use super::{
     history, timeline,
     widgets::{
         health_badge, health_tone, is_unfinished_period, job_problem, last_failure, next_start,
+        running_badge,
     },
 };
 use crate::{
@@ -33,6 +34,7 @@ pub(crate) fn page(view: View<'_>, report: &LeaseReport, history: &BoundedHistor
         .row {
             h1 { (name(&report.name)) }
             (health_badge(report.health, report.health_word()))
+            (running_badge(report.is_also_running()))
             .row.end {
                 @if lease.is_some_and(|it| it.remaining.is_some()) { (button(Action::Revoke)) }
                 span { (button(if paused.is_some() { Action::Resume } else { Action::Pause })) }
@@ -120,6 +122,7 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
                 @if job.retired { span.badge.plain { "Retired" } }
                 @else if job.disabled { span.badge.plain { "Disabled" } }
                 @else { (health_badge(job.health, job.health.word(job.unfinished))) }
+                (running_badge(job.is_also_running()))
             }
             td {
                 a.name href=(Link::job(&job.job)) { (name(&job.job)) }
@@ -136,7 +139,8 @@ fn job_row(view: View<'_>, report: &LeaseReport, job: &JobStatus) -> Markup {
                 @for request in &job.requests {
                     p.note.busy {
                         (label(request.kind.as_str())) " of " (name(&request.work_key))
-                        " is pending, requested " (relative(request.requested_at, report.now))
+                        @if report.is_running(request) { " is running" } @else { " is pending" }
+                        ", requested " (relative(request.requested_at, report.now))
                         ": " (request.reason)
                     }
                 }

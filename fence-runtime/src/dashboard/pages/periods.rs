@@ -26,6 +26,7 @@ pub(super) fn section(view: View<'_>, job: &str, recent: &RecentPeriods, leases:
         section.card #periods {
             header.row {
                 h2 { "Recent periods" }
+                small #zone { "Times are in " (zone(recent)) }
                 .row.end.legend {
                     @for (tone, text) in PARTS.into_iter().rev() { small.(tone) { (text) } }
                     small.none title="No success is recorded. Old records are pruned" {
@@ -64,6 +65,12 @@ fn bar(view: View<'_>, job: &str, period: &PeriodCounts, full: u64) -> Markup {
             }
         }
     }
+}
+
+/// The zone of the keys. The text of a `cron` schedule ends with it.
+fn zone(recent: &RecentPeriods) -> &str {
+    let cron = recent.schedule.as_deref().filter(|it| !it.starts_with("every"));
+    cron.and_then(|it| it.rsplit(' ').next()).unwrap_or("UTC")
 }
 
 /// Without seconds that are zero.

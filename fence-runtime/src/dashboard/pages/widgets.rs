@@ -52,6 +52,11 @@ pub(super) fn health_badge(health: Health, word: &str) -> Markup {
     html! { span.badge.(health_tone(health)) { (health_label(word)) } }
 }
 
+/// Follows the badge of a more urgent health.
+pub(super) fn running_badge(is_running: bool) -> Markup {
+    html! { @if is_running { " " (health_badge(Health::Running, Health::Running.as_str())) } }
+}
+
 pub(super) fn outcome_badge(outcome: HistoryOutcome) -> Markup {
     html! { span.badge.(outcome_style(outcome).0) { (label(outcome.as_str())) } }
 }

@@ -9,6 +9,7 @@ mod client;
 mod effects;
 mod facts;
 mod failures;
+mod incidents;
 mod jobs;
 mod long_history;
 mod pages;

@@ -22,6 +22,11 @@ pub(crate) fn lease_of(tables: &Tables, row: &str) -> String {
     )
 }
 
+/// A run holds `l`.
+pub(crate) fn is_held(dialect: Dialect, clock: &Clock) -> String {
+    format!("{} > {}", dialect.micros("l.leased_until"), clock.now)
+}
+
 /// The latest finished run of the lease row `l` failed or was lost, and was not dismissed.
 pub(crate) fn has_failed(dialect: Dialect, l: &str, now: i64) -> String {
     format!(

@@ -38,7 +38,7 @@ mod schedules;
 mod work;
 
 pub(super) use self::{
-    leases::{has_failed, is_notable_lease, lease_of, name_unless_finished, of_lease},
+    leases::{has_failed, is_held, is_notable_lease, lease_of, name_unless_finished, of_lease},
     obstacles::{decode_obstacle, schedule_obstacle, work_obstacle},
     pauses::{is_lease_paused, is_paused, name_among, paused_name},
     schedules::{is_notable_schedule, of_schedule, schedules},
