@@ -15,7 +15,8 @@ fn help_and_usage_errors_show_no_password() {
         ("postgres://app:s3cret@db/app", "--help", 0, "DATABASE_URL"),
         ("", "postgres://app:s3cret/x@db/app", 2, "unrecognized subcommand"),
         ("", "status --limit=postgres://db?password=s3cret", 2, "invalid value"),
-        ("", "status", 2, "set DATABASE_URL"),
+        ("", "status", 2, "is empty"),
+        ("\"postgres://app:s3cret@db/app\"", "status", 2, "remove the quotes"),
         ("", "sta\u{1b}[2Jtus\u{9b}", 2, "unrecognized subcommand"),
         ("app:s3cret@db/app", "migrate --print", 2, "must begin with"),
         ("mysql://app:s3cret/x@db/app", "migrate --print", 2, "Percent-encode"),
@@ -27,7 +28,14 @@ fn help_and_usage_errors_show_no_password() {
         ("postgres://app:s3cret,x@db/app?password=a@b,c", "migrate --print", 0, "CREATE TABLE"),
         ("postgres://db/app?sslmode=x;password=s3cret", "migrate --print", 2, "parameter"),
         ("mysql://db/app?ssl-ca=missing.pem", "migrate --print", 2, "`ssl-ca`"),
-        ("postgres://db/app?pasword=s3cret", "migrate --print", 0, "CREATE TABLE"),
+        ("postgres://db/app?pasword=s3cret", "migrate --print", 0, "sqlx ignores `pasword`"),
+        ("postgres://db/app?password=a&s3cret", "migrate --print", 0, "one of its parameters"),
+        ("postgres://db/app?search_path=app", "migrate --print", 2, "--schema"),
+        ("postgres://db/app?currentSchema=app", "migrate --print", 2, "--schema"),
+        ("postgres://db/app?ssl=true", "migrate --print", 2, "`sslmode=require`"),
+        ("mysql://db/app?useSSL=true", "migrate --print", 2, "`sslmode=required`"),
+        ("mysql://db/app?useSSL=false", "migrate --print", 0, "sqlx ignores `useSSL`"),
+        ("mysql://db/app?sslrootcert=Cargo.toml", "migrate --print", 2, "`sslrootcert`"),
     ] {
         let output = fence(url, arguments).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -35,6 +43,26 @@ fn help_and_usage_errors_show_no_password() {
         assert!(text.contains(expected) && !text.contains("s3cret"), "{text}");
         assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
     }
+}
+
+#[test]
+fn parameters_that_sqlx_reads_get_no_warning() {
+    for url in [
+        "postgres://db/app?sslmode=require&options[search_path]=app&options=-cjit=off&user=a",
+        "mysql://db/app?ssl-mode=required&charset=utf8mb4&socket=/tmp/a",
+    ] {
+        let output = fence(url, "migrate --print").output().unwrap();
+        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    }
+}
+
+#[test]
+fn the_error_for_a_missing_url_says_where_it_has_looked() {
+    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("without-env");
+    std::fs::create_dir_all(&folder).unwrap();
+    let output = fence("", "status").env_remove("DATABASE_URL").current_dir(folder).output();
+    let text = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(text.contains("there is no file") && text.contains("without-env"), "{text}");
 }
 
 #[test]

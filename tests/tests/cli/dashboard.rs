@@ -1,4 +1,4 @@
-//! Actions in `fence dashboard`.
+//! `fence dashboard`.
 
 use std::process::Stdio;
 
@@ -43,4 +43,36 @@ async fn the_history_names_the_dashboard() {
     let shown = form.split_once(r#"name="shown" value=""#).unwrap().1.split('"').next().unwrap();
     request(address, "POST", &format!("reason=why&shown={shown}")).await;
     fence(db.url(), "history billing", 0).has(&["paused", "dashboard of on-call"]);
+}
+
+#[cfg(feature = "servers")]
+mod servers {
+    use fence_tests::{
+        app::eventually,
+        conformance,
+        proxy::{Mode, Proxy},
+    };
+
+    use super::*;
+
+    conformance! { on postgres, mysql: it_starts_while_the_database_is_down }
+
+    async fn it_starts_while_the_database_is_down<D: TestDb>(db: D) {
+        db.fence().await.run(token_of("billing")).await.unwrap();
+        let server = db.url().rsplit('@').next().unwrap().split('/').next().unwrap();
+        let proxy = Proxy::to(server).await.unwrap();
+        proxy.set(Mode::Cut);
+        let url = db.url().replace(server, &format!("127.0.0.1:{}", proxy.port()));
+        let mut server = Command::from(command(&url, "dashboard --actions --port 0"));
+        let mut server = server.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        let mut line = String::new();
+        BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).await.unwrap();
+        let address = line.split('/').nth(2).expect("it serves");
+
+        let page = request(address, "GET", "").await;
+        assert!(page.starts_with("HTTP/1.1 503") && page.contains("Status unknown"), "{page}");
+        proxy.set(Mode::Pass);
+        let has_form = async || request(address, "GET", "").await.contains("Pause this lease?");
+        eventually("the dashboard has connected", has_form).await;
+    }
 }

@@ -74,3 +74,10 @@ async fn a_mistyped_path_creates_no_file() {
     fence(&url, "migrate --create", 0);
     fence(&url, "doctor --strict", 0).has(&["No problems found"]);
 }
+
+#[tokio::test]
+async fn migrate_says_what_it_has_applied() {
+    let db = fence_tests::servers::sqlite().await;
+    fence(db.url(), "migrate --create", 0).has(&["Applied migration 1 (", "migration 2 ("]);
+    fence(db.url(), "migrate", 0).has(&["No migration was needed"]).lacks("Applied");
+}

@@ -1,6 +1,6 @@
 //! Selects the database by its URL, so that the commands need not be generic over it.
 
-use std::{env, fs, sync::Arc, time::Duration};
+use std::{env, io, sync::Arc, time::Duration};
 
 use fence_runtime::{
     Admin, Backend, Error, Fence, FenceBuilder, Protect,
@@ -14,10 +14,10 @@ use sqlx::{
     sqlite::{SqliteConnectOptions, SqliteJournalMode},
 };
 use tokio::{sync::Mutex, time::timeout};
-use url::Url;
 
 use crate::{
     args::{Global, Thresholds},
+    database_url::{self, invalid_url, server},
     exit::{Exit, Failure, Result},
 };
 
@@ -104,11 +104,7 @@ pub(crate) struct Database<'a> {
 impl<'a> Database<'a> {
     /// Does not connect yet.
     pub(crate) fn new(options: &'a Global, creates_file: bool) -> Result<Self> {
-        let Some(url) = options.database_url.as_deref().filter(|url| !url.is_empty()) else {
-            return Err(Exit::Usage.because(
-                "no database: set DATABASE_URL, in .env if you like, or give --database-url",
-            ));
-        };
+        let url = database_url::given(options.database_url.as_deref())?;
         let timeout = options.connect_timeout;
         let pool = match url.split_once(':').unwrap_or_default().0 {
             "postgres" | "postgresql" => Any::Postgres(server(url, timeout)?),
@@ -138,13 +134,31 @@ impl<'a> Database<'a> {
     }
 
     pub(crate) async fn admin(&self) -> Result<AnyAdmin> {
+        self.try_admin().await.map_err(|error| self.explain(error))
+    }
+
+    /// The inner error is that of a server which is down, and may come back.
+    pub(crate) async fn admin_unless_down(&self) -> Result<std::result::Result<AnyAdmin, String>> {
+        match self.try_admin().await {
+            Ok(admin) => Ok(Ok(admin)),
+            Err(error)
+                if error.as_sqlx().is_some_and(is_outage)
+                    && !matches!(self.pool, Any::Sqlite(_)) =>
+            {
+                Ok(Err(error.to_string()))
+            }
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+
+    async fn try_admin(&self) -> std::result::Result<AnyAdmin, Error> {
         Ok(each!(self.pool, pool => {
             let mut builder = Admin::builder(pool.clone()).table_prefix(self.prefix());
             if let Some(schema) = &self.options.schema {
                 builder = builder.schema(schema);
             }
             let actor = user().unwrap_or_else(|| "command line".to_owned());
-            builder.actor(actor).build().await.map_err(|error| self.explain(error))?.erased()
+            builder.actor(actor).build().await?.erased()
         }))
     }
 
@@ -231,50 +245,17 @@ impl<'a> Database<'a> {
     }
 }
 
-fn server<DB: Backend>(url: &str, timeout: Duration) -> Result<Pool<DB>> {
-    if has_several_hosts(url) {
-        return Err(invalid_url(
-            "it has several hosts, but sqlx takes only one. Use a proxy or a DNS name that leads \
-             to the primary",
-        ));
+/// A wrong password, database or certificate is no outage.
+fn is_outage(error: &sqlx::Error) -> bool {
+    match error {
+        sqlx::Error::Io(error) => error.kind() != io::ErrorKind::InvalidData,
+        sqlx::Error::PoolTimedOut => true,
+        // The classes of SQLSTATE for connections, exhausted resources, and a start or shutdown.
+        sqlx::Error::Database(error) => error
+            .code()
+            .is_some_and(|code| ["08", "53", "57"].iter().any(|it| code.starts_with(it))),
+        _ => false,
     }
-    // With an unescaped `/`, `?` or `#`, parts of a password would become the port and the
-    // database's name, which errors quote.
-    let has_stray_at = |url: &Url| {
-        let in_query = url.path().is_empty() && url.query().is_some_and(|it| it.contains('@'));
-        in_query || url.path().contains('@') || url.fragment().is_some()
-    };
-    let fix = "Percent-encode / ? # and @ in the password";
-    let parsed = Url::parse(url).map_err(|error| invalid_url(format!("{error}. {fix}")))?;
-    if has_stray_at(&parsed) {
-        return Err(invalid_url(format!("it has @ or # after the host. {fix}")));
-    }
-    // The driver would report a missing file as a network error.
-    for (name, path) in parsed.query_pairs() {
-        if matches!(&*name.replace('-', ""), "sslrootcert" | "sslca" | "sslcert" | "sslkey")
-            && !path.trim_start().starts_with("-----BEGIN")
-            && let Err(error) = fs::metadata(&*path)
-        {
-            return Err(invalid_url(format!("the file in `{name}` is not accessible: {error}")));
-        }
-    }
-    // sqlx's error would quote the value, which a missing `&` can join to a password.
-    let pool = PoolOptions::new().acquire_timeout(timeout).connect_lazy(url);
-    pool.map_err(|_| invalid_url("a parameter has an unsupported value. Check those after `?`"))
-}
-
-/// libpq and JDBC accept a list such as `a:5432,b:5432`. A password can have commas too.
-fn has_several_hosts(url: &str) -> bool {
-    let Some((_, rest)) = url.split_once("://") else { return false };
-    let after_login = rest.rsplit('@').next().unwrap_or_default();
-    let hosts = after_login.split(['/', '?', '#', '&']).next().unwrap_or_default();
-    // What follows the last `@` can also be the value of a parameter.
-    let has_one_host = |url: Url| url.host_str().is_none_or(|host| !host.contains(','));
-    hosts.contains(',') && !Url::parse(url).is_ok_and(has_one_host)
-}
-
-fn invalid_url(why: impl std::fmt::Display) -> Failure {
-    Exit::Usage.because(format!("the database URL is invalid: {why}"))
 }
 
 /// Who runs the command, for the history.
