@@ -12,6 +12,10 @@ assign_suites() {
     $2 ~ /^lease::|(^|[:_])races?[:_]|control/                    { print "servers", $0; next }
     $1 == "simulation" && $2 ~ /(^|::)(postgres|mysql|mariadb)::/ { print "simulation", $0; next }
     $2 ~ /(^|::)mariadb::/                                        { print "mariadb", $0; next }
+    # These spend their time in large reports, which the default runs on SQLite and PostgreSQL.
+    ($1 == "cli" || $1 == "telemetry" || $2 ~ /^dashboard::/) &&
+      $2 ~ /(^|::)mysql::/                                        { print "reports", $0; next }
+    $1 == "cli" && $2 ~ /^scale::(.*::)?postgres::/               { print "reports", $0; next }
                                                                   { print "servers", $0 }'
 }
 
