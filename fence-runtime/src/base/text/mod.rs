@@ -29,14 +29,15 @@ pub(crate) fn error_line(error: impl fmt::Display, most: usize) -> String {
 /// As [`error_line`], followed by those of its [`sources`] that it does not display itself. A long
 /// text loses its middle, because the root cause is at its end.
 pub(crate) fn error_chain(error: &dyn fmt::Display, sources: &[String], most: usize) -> String {
-    let end = most * 2 / 5;
-    let mut text = masked_line(format_args!("{error:#}"));
+    let mut text = bounded_line(format_args!("{error:#}"));
     for source in sources {
-        if !text.contains(source.trim_end_matches('…')) {
-            text = format!("{text}: {}", excerpt(source, end - 1));
+        if !text.contains(source) {
+            text = format!("{text}: {source}");
         }
     }
-    let mut text = without_repeated_causes(&text);
+    // The name that marks a secret can be in the error before it, so the whole chain is masked.
+    let mut text = without_repeated_causes(&hide_credentials(&text));
+    let end = most * 2 / 5;
     let starts = Vec::from_iter(text.char_indices().map(|(at, _)| at));
     if starts.len() > most {
         text.replace_range(starts[most - end - 1]..starts[starts.len() - end], "…");
@@ -44,19 +45,20 @@ pub(crate) fn error_chain(error: &dyn fmt::Display, sources: &[String], most: us
     text
 }
 
-/// The text of each error in the chain of `source()`, without secrets.
+/// The text of each error in the chain of `source()`. They still have their secrets.
 pub(crate) fn sources(error: &dyn Error) -> Vec<String> {
     let chain = successors(error.source(), |&cause| cause.source());
-    chain.take(MOST_SOURCES).map(|cause| masked_line(format_args!("{cause}"))).collect()
+    chain.take(MOST_SOURCES).map(|cause| bounded_line(format_args!("{cause}"))).collect()
 }
 
-fn masked_line(text: fmt::Arguments<'_>) -> String {
+fn bounded_line(text: fmt::Arguments<'_>) -> String {
     let text = excerpt(text, LONGEST_ERROR);
-    let line = hide_credentials(&Vec::from_iter(text.split_whitespace()).join(" "));
+    let line = Vec::from_iter(text.split_whitespace()).join(" ");
     if text.chars().count() <= LONGEST_ERROR {
         return line;
     }
     // The part of a secret before the cut may no longer look like one.
+    let line = hide_credentials(&line);
     excerpt(&line, line.chars().count() / 2)
 }
 
@@ -192,10 +194,18 @@ mod tests {
                 f.write_str("body ")?;
             }
         });
-        let long_source = ["reply ".repeat(500), cause.clone()];
+        let long_source = [format!("{}{cause}", "reply ".repeat(500))];
         for line in [displayed, error_chain(&endless, &long_source, 100)] {
             assert_eq!(line.chars().count(), 100);
             assert!(line.starts_with("body body") && line.ends_with(&cause), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_source_is_masked_together_with_its_error() {
+        let secret = ["sk_live_9fA3kQ7z1".to_owned()];
+        for error in ["invalid token", "invalid token: sk_live_9fA3kQ7z1"] {
+            assert_eq!(error_chain(&error, &secret, 100), "invalid token: ***");
         }
     }
 

@@ -41,7 +41,7 @@ pub(crate) struct Run {
     pub(crate) starts_at: Option<Instant>,
     /// Set when the job's body ends or begins to linger, whichever comes first.
     pub(crate) body_end: OnceLock<BodyEnd>,
-    /// The texts of the sources of the error that the job has returned.
+    /// The texts of the sources of the error that the job has returned, with any secrets.
     pub(crate) error_sources: OnceLock<Vec<String>>,
     /// The test kit may drop it, to simulate a crash.
     pub(crate) is_under_test: AtomicBool,
