@@ -28,6 +28,7 @@ mod receipts;
 #[cfg(feature = "testing")]
 mod recorder;
 mod removal;
+mod removal_rights;
 pub(super) mod routines;
 mod session;
 mod setup;

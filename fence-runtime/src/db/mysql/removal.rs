@@ -5,30 +5,17 @@
 //! is interrupted. The lease table goes last.
 
 use async_trait::async_trait;
-use uuid::Uuid;
 
-use super::{My, bytes, protect::grants};
+use super::{
+    My, bytes,
+    removal_rights::{lacks_privileges, missing_privileges, privileges},
+};
 use crate::db::{
     Conn, Setup, Sql, Tables, fetch,
     objects::{self, LEASES, MYSQL_ROUTINES, TABLES, VIEWS},
     protect::{identifier, joined},
     removal::{OWN_SCHEMA, Removal, STOP_AT_ERROR, Trigger, literals, use_pattern},
 };
-
-/// The privileges on the whole database, without which the server also hides triggers, routines,
-/// events and the text of views. The server denies each statement to a login that lacks its
-/// privilege. None changes anything, because `{}` does not exist.
-const PRIVILEGES: [(&str, &str); 9] = [
-    ("SELECT", "SELECT 1 FROM {}"),
-    ("INSERT", "INSERT INTO {} VALUES ()"),
-    ("CREATE", "CREATE TABLE {}_copy LIKE {}"),
-    ("ALTER", "ALTER TABLE {} COMMENT ''"),
-    ("DROP", "DROP TABLE {}"),
-    ("TRIGGER", "CREATE TRIGGER {} BEFORE INSERT ON {} FOR EACH ROW DO 0"),
-    ("SHOW VIEW", "SHOW CREATE VIEW {view}"),
-    ("ALTER ROUTINE", "DROP PROCEDURE {}"),
-    ("EVENT", "DROP EVENT {}"),
-];
 
 /// Runs the text in `@fence_sql`. A script has no other way to skip a statement.
 const EXECUTE: &str =
@@ -117,62 +104,9 @@ impl Removal for My {
         conn: &mut Conn,
         tables: &Tables,
     ) -> sqlx::Result<Option<String>> {
-        let database = tables.parts().0;
-        let missing = format!("{database}.fence_{}", Uuid::new_v4().simple());
-        let mut grant = None;
-        for (_, statement) in PRIVILEGES {
-            let statement =
-                statement.replace("{}", &missing).replace("{view}", &tables.name(VIEWS[0]));
-            if is_denied(conn, &statement).await? {
-                grant = Some(format!("{} ON {database}.*", privileges(", ")));
-            }
-        }
-        if grant.is_none() && needs_system_user(conn, tables).await? {
-            grant = Some("SYSTEM_USER ON *.*".to_owned());
-        }
-        let Some(grant) = grant else { return Ok(None) };
+        let Some(grant) = missing_privileges(conn, tables).await? else { return Ok(None) };
         Ok(Some(format!("GRANT {grant} TO {};", self.login(conn.typed::<Self>()).await?)))
     }
-}
-
-fn privileges(separator: &str) -> String {
-    PRIVILEGES.map(|(privilege, _)| privilege).join(separator)
-}
-
-async fn is_denied(conn: &mut Conn, statement: &str) -> sqlx::Result<bool> {
-    match fetch(conn, statement).await {
-        Err(error @ sqlx::Error::Database(_)) => Ok(conn.dialect().is_denied(&error)),
-        result => result.map(|_| false),
-    }
-}
-
-/// On MySQL, only a system user may drop the views and routines of another one, such as `root`.
-/// Whether a user is one shows only in the response to an ALTER of its routine that changes nothing.
-async fn needs_system_user(conn: &mut Conn, tables: &Tables) -> sqlx::Result<bool> {
-    let own_grants = grants(conn.typed::<My>()).await?;
-    if own_grants.iter().any(|[grant]| grant.contains("SYSTEM_USER")) {
-        return Ok(false);
-    }
-    let schema = schema(tables);
-    let of_others = format!(
-        "SELECT MIN(name) AS name FROM (
-            SELECT DEFINER, NULL AS name FROM information_schema.VIEWS
-             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME IN ({})
-            UNION SELECT DEFINER, ROUTINE_NAME FROM information_schema.ROUTINES
-             WHERE ROUTINE_SCHEMA = {schema} AND ROUTINE_NAME IN ({})) o
-         WHERE VERSION() NOT LIKE '%MariaDB%'
-           AND CAST(DEFINER AS BINARY) <> CAST(CURRENT_USER() AS BINARY) GROUP BY DEFINER",
-        literals(tables, VIEWS),
-        literals(tables, MYSQL_ROUTINES)
-    );
-    for definer in fetch(conn, &of_others).await? {
-        let Some(routine) = definer.opt_text("name")? else { return Ok(true) };
-        let alter = format!("ALTER PROCEDURE {}.{}", tables.parts().0, identifier('`', &routine));
-        if is_denied(conn, &alter).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// The server records only foreign keys, so the text of everything else is searched.
@@ -303,7 +237,7 @@ fn find_constraint(tables: &Tables) -> String {
 }
 
 /// An expression for the name of fence's database. That name has no quote or backslash.
-fn schema(tables: &Tables) -> String {
+pub(super) fn schema(tables: &Tables) -> String {
     match tables.parts().0.trim_matches('`') {
         "" => "DATABASE()".to_owned(),
         schema => format!("'{schema}'"),
@@ -316,22 +250,6 @@ fn has_leases(tables: &Tables) -> String {
          AND TABLE_NAME = {})",
         schema(tables),
         literals(tables, [LEASES])
-    )
-}
-
-/// The catalog leaves out what a role gives, so a user with an active role passes.
-fn lacks_privileges(tables: &Tables) -> String {
-    format!(
-        "COALESCE(CURRENT_ROLE(), 'NONE') = 'NONE' AND {} > (
-    SELECT COUNT(DISTINCT PRIVILEGE_TYPE) FROM (
-        SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.USER_PRIVILEGES
-        UNION ALL SELECT GRANTEE, PRIVILEGE_TYPE FROM information_schema.SCHEMA_PRIVILEGES
-         WHERE {} LIKE TABLE_SCHEMA) p
-     WHERE CAST(REPLACE(GRANTEE, CHAR(39), '') AS BINARY) = CAST(CURRENT_USER() AS BINARY)
-       AND PRIVILEGE_TYPE IN ('{}'))",
-        PRIVILEGES.len(),
-        schema(tables),
-        privileges("', '")
     )
 }
 

@@ -38,7 +38,7 @@ mod search_path {
 mod innodb {
     use super::*;
 
-    conformance! { on mysql, mariadb: a_routine_that_is_long_or_hidden }
+    conformance! { on mysql, mariadb: a_routine_that_is_long_or_hidden, with_the_binary_log }
 }
 
 /// Both the command and the steps fail with this cause, and change nothing.
@@ -255,4 +255,28 @@ async fn a_routine_that_is_long_or_hidden<D: TestDb>(db: D) {
     db.fence().await;
     fence(db.url(), "uninstall --yes", 0).lacks("cannot read");
     drop_user(&db, &owner).await;
+}
+
+/// The server then rejects statements about triggers before it checks the privilege.
+#[cfg(feature = "servers")]
+async fn with_the_binary_log(db: fence_tests::servers::InnoDb) {
+    let db = db.started_with(&["--log-bin=binlog"]).await;
+    own_schema(&db).await;
+    let owner = new_user(&db, 20).await;
+    let url = url_as(&db, &owner, "first");
+    fence(&url, "migrate", 0);
+    fence(db.url(), "protect ledger --lease a", 0);
+    let installed = objects(&db).await;
+
+    db.sql(format!("REVOKE TRIGGER ON * FROM {owner}")).await;
+    db.sql(format!("GRANT ALL ON `app\\_test\\_%`.* TO {owner}")).await;
+    fence(&url, "uninstall --yes", 3).has(&["TRIGGER, SHOW VIEW"]);
+    db.sql(format!("GRANT TRIGGER ON * TO {owner}")).await;
+    if db.is_mariadb() {
+        fence(&url, "uninstall --yes", 3).has(&["GRANT SUPER ON *.*"]);
+        db.sql(format!("GRANT SUPER ON *.* TO {owner}")).await;
+    }
+    assert_eq!(objects(&db).await, installed);
+    fence(&url, "uninstall --yes", 0);
+    db.sql("UPDATE ledger SET id = 2").await;
 }
