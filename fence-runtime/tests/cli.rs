@@ -34,6 +34,7 @@ fn help_and_usage_errors_show_no_password() {
         ("postgres://db/app?currentSchema=app", "migrate --print", 2, "--schema"),
         ("postgres://db/app?ssl=true", "migrate --print", 2, "`sslmode=require`"),
         ("mysql://db/app?useSSL=true", "migrate --print", 2, "`sslmode=required`"),
+        ("postgres://db/a?sslmode=require&sslsni=1", "migrate --print", 0, "ignores `sslsni`"),
         ("mysql://db/app?useSSL=false", "migrate --print", 0, "sqlx ignores `useSSL`"),
         ("mysql://db/app?sslrootcert=Cargo.toml", "migrate --print", 2, "`sslrootcert`"),
     ] {

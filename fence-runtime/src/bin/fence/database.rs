@@ -250,10 +250,10 @@ fn is_outage(error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Io(error) => error.kind() != io::ErrorKind::InvalidData,
         sqlx::Error::PoolTimedOut => true,
-        // The classes of SQLSTATE for connections, exhausted resources, and a start or shutdown.
-        sqlx::Error::Database(error) => error
-            .code()
-            .is_some_and(|code| ["08", "53", "57"].iter().any(|it| code.starts_with(it))),
+        // The classes of SQLSTATE for exhausted resources, and for a start or shutdown.
+        sqlx::Error::Database(error) => {
+            error.code().is_some_and(|code| code.starts_with("53") || code.starts_with("57"))
+        }
         _ => false,
     }
 }

@@ -90,6 +90,7 @@ pub(crate) fn server<DB: Backend>(url: &str, timeout: Duration) -> Result<Pool<D
 fn check_parameters(url: &Url) -> Result<()> {
     let is_postgres = url.scheme().starts_with("postgres");
     let of_driver = if is_postgres { POSTGRES_PARAMETERS } else { MYSQL_PARAMETERS };
+    let has_mode = url.query_pairs().any(|(name, _)| name.replace('-', "") == "sslmode");
     for (name, value) in url.query_pairs() {
         let mut known = COMMON_PARAMETERS.iter().chain(of_driver);
         if known.any(|it| *it == name) || (is_postgres && name.starts_with("options[")) {
@@ -106,7 +107,7 @@ fn check_parameters(url: &Url) -> Result<()> {
         if lower.ends_with("schema") || lower.replace('_', "") == "searchpath" {
             return Err(invalid_url(format!("sqlx ignores {shown}. Remove it, and use --schema")));
         }
-        if (lower.contains("ssl") || lower.contains("tls")) && !is_off {
+        if (lower.contains("ssl") || lower.contains("tls")) && !is_off && !has_mode {
             let modes = if is_postgres {
                 "require` or `sslmode=verify-full"
             } else {
