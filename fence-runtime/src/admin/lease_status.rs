@@ -79,8 +79,8 @@ impl<DB> super::Admin<DB> {
     #[doc(hidden)]
     pub async fn lease_row(
         &self,
-        lease: &crate::LeaseName,
-    ) -> Result<Option<LeaseStatus>, crate::Error> {
+        lease: &crate::base::model::lease::LeaseName,
+    ) -> Result<Option<LeaseStatus>, crate::base::error::Error> {
         let rows = self.run_query("the lease could not be read", lease.clone(), |link, lease| {
             Box::pin(crate::db::leases::select(link, Some(lease)))
         });

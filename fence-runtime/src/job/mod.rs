@@ -63,8 +63,8 @@ pub trait FencedJob: Send + Sized {
     type Lease: Lease;
     /// What the job returns when it succeeds.
     type Output: Send;
-    /// The job's error. The lease row stores up to 490 characters of its `{:#}`. `#[fenced_job]` adds
-    /// its sources, which a manual implementation must display itself.
+    /// The job's error. The lease row stores up to 490 characters of its `{:#}`. `#[fenced_job]`
+    /// adds its sources, which a manual implementation must display itself.
     type Error: fmt::Display + Send;
 
     /// The job's name, for log lines.

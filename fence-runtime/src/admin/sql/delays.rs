@@ -24,7 +24,8 @@ fn end_of_wait(clock: &Clock) -> Option<&'static str> {
     clock.has_delays.then_some(end)
 }
 
-/// The later of `time` and the end of the delay of `w`. Before a first attempt, `time` is `retry_at`.
+/// The later of `time` and the end of the delay of `w`. Before a first attempt, `time` must be
+/// `w.retry_at`.
 pub(super) fn after_wait(clock: &Clock, time: &str) -> String {
     match end_of_wait(clock) {
         Some(end) => format!("CASE WHEN {end} > w.retry_at THEN {end} ELSE {time} END"),

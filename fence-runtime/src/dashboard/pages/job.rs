@@ -72,7 +72,9 @@ pub(crate) fn page(view: View<'_>, job: &str, facts: &Facts) -> Page {
         @if let Some(cause) = late.iter().find_map(|it| cause(it, "rejected")) {
             p.callout.bad #rejected { (cause) }
         }
-        @if let Some(cause) = late.iter().find_map(other_cause) { p.callout.warn #cause { (cause) } }
+        @if let Some(cause) = late.iter().find_map(other_cause) {
+            p.callout.warn #cause { (cause) }
+        }
         @if !periods.periods.is_empty() {
             @let active = summary.map_or(0, |it| it.leases - it.retired - it.disabled);
             (periods::section(view, job, periods, active))

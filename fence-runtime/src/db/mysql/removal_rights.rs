@@ -88,7 +88,7 @@ async fn has_trigger_grant(conn: &mut Conn, tables: &Tables) -> sqlx::Result<boo
 }
 
 /// On MySQL, only a system user may drop the views and routines of another one, such as `root`.
-/// Whether a user is one shows only in the response to an ALTER of its routine that changes nothing.
+/// Only the response to an empty ALTER of a routine shows whether its definer is one.
 async fn needs_system_user(conn: &mut Conn, tables: &Tables) -> sqlx::Result<bool> {
     let own_grants = grants(conn.typed::<My>()).await?;
     if own_grants.iter().any(|[grant]| grant.contains("SYSTEM_USER")) {
@@ -116,8 +116,8 @@ async fn needs_system_user(conn: &mut Conn, tables: &Tables) -> sqlx::Result<boo
     Ok(false)
 }
 
-/// A condition for a script. The catalog leaves out what a role gives, so a user with an active role
-/// passes.
+/// A condition for a script. The catalog leaves out what a role gives, so a user with an active
+/// role passes.
 pub(super) fn lacks_privileges(tables: &Tables) -> String {
     format!(
         "COALESCE(CURRENT_ROLE(), 'NONE') = 'NONE' AND {} > (
