@@ -42,7 +42,7 @@ async fn latin1_takes_every_migration_and_a_cut_error(db: PostgresDb) {
         "SELECT detail FROM fenced_job_history WHERE outcome = 'failed'",
     ] {
         let stored: String = query_scalar(sql).fetch_one(&pool).await.unwrap();
-        assert!(stored.ends_with("xxx?"), "{sql}: {stored}");
+        assert!(stored.contains("xxx?xxx"), "{sql}: {stored}");
     }
 
     fence.shutdown(HOUR).await;
