@@ -12,10 +12,10 @@ assign_suites() {
     $2 ~ /^lease::|(^|[:_])races?[:_]|control/                    { print "servers", $0; next }
     $1 == "simulation" && $2 ~ /(^|::)(postgres|mysql|mariadb)::/ { print "simulation", $0; next }
     $2 ~ /(^|::)mariadb::/                                        { print "mariadb", $0; next }
-    # These spend their time in large reports, which the default runs on SQLite and PostgreSQL.
-    ($1 == "cli" || $1 == "telemetry" || $2 ~ /^dashboard::/) &&
-      $2 ~ /(^|::)mysql::/                                        { print "reports", $0; next }
-    $1 == "cli" && $2 ~ /^scale::(.*::)?postgres::/               { print "reports", $0; next }
+    # The slowest of the rest, which would take the default past its 90 minutes on a slow machine.
+    ($1 ~ /^(cli|telemetry|scenarios)$/ || $2 ~ /^(dashboard|kit|schema)::/) &&
+      $2 ~ /(^|::)mysql::/                                        { print "extended", $0; next }
+    $1 == "cli" && $2 ~ /^scale::(.*::)?postgres::/               { print "extended", $0; next }
                                                                   { print "servers", $0 }'
 }
 
