@@ -74,6 +74,8 @@ async fn a_busy_file_costs_the_lease_and_says_so<D: TestDb>(db: D) {
     let again = Parked::for_good(&fence, &lease).await;
     assert_eq!(again.token(), 2);
     renewals(&fence, &lease, 1).await;
+    // The keeper logs a renewal after it is visible in the row, and before it sends the release.
+    again.end().await;
     assert_eq!(
         (
             log::count_messages(&lease, Level::WARN, NO_RENEWALS),
@@ -85,7 +87,6 @@ async fn a_busy_file_costs_the_lease_and_says_so<D: TestDb>(db: D) {
     let failed_for = lines.iter().find_map(|line| line.field("failed_for")).unwrap();
     let failed_for: jiff::SignedDuration = failed_for.parse().unwrap();
     assert!(failed_for.unsigned_abs() <= outage, "{failed_for:?} of {outage:?}");
-    again.end().await;
 }
 
 async fn a_file_that_is_busy_for_less_costs_nothing<D: TestDb>(db: D) {
