@@ -36,6 +36,7 @@ pub(super) fn shut_down(
         };
         let released = async {
             shared.runs_ended().await;
+            shared.keeper.finish();
             timeout(SHUTDOWN_TIMEOUT, shared.keeper.idle()).await.is_ok()
         };
         let running = match select(pin!(released), pin!(given_up)).await {
@@ -46,6 +47,7 @@ pub(super) fn shut_down(
                     "shutdown timed out on a running job or a lease query; other replicas may have \
                      to wait until that lease expires"
                 );
+                shared.keeper.finish();
                 shared.keeper.held().await
             }
         };
@@ -72,9 +74,10 @@ pub(super) async fn disconnect_with_pool(fence: Weak<FenceState>, closed: CloseE
     closed.await;
     let Some(shared) = fence.upgrade() else { return };
     shared.runs_ended().await;
+    shared.keeper.finish();
     shared.keeper.idle().await;
     shared.pruning.stop().await;
-    join(shared.connections.close_idle(), shared.keeper.disconnect(false)).await;
+    shared.connections.close_idle().await;
 }
 
 /// A job that did not end within the grace period of a [shutdown](crate::Fence::shutdown).

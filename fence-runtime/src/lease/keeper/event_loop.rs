@@ -64,6 +64,8 @@ struct EventLoop {
     releases_next: bool,
     backoff: Backoff,
     await_idle: Vec<oneshot::Sender<()>>,
+    /// See [`Keeper::finish`](super::Keeper::finish).
+    is_finishing: bool,
 }
 
 pub(super) async fn run(
@@ -88,6 +90,7 @@ pub(super) async fn run(
         releases_next: true,
         backoff: Backoff::default(),
         await_idle: Vec::new(),
+        is_finishing: false,
     };
     let mut is_closed = false;
     while !(is_closed && this.is_idle()) {
@@ -109,6 +112,9 @@ pub(super) async fn run(
         this.roster.expire(Instant::now(), this.backoff.last_error());
         if this.is_idle() {
             this.await_idle.drain(..).for_each(|done| _ = done.send(()));
+        }
+        if this.is_finishing {
+            this.disconnect().await;
         }
     }
     this.disconnect().await;
@@ -187,6 +193,7 @@ impl EventLoop {
                 running.for_each(|lease| lease.note_pauses(&pauses));
             }
             Command::AwaitIdle(done) => self.await_idle.push(done),
+            Command::Finish => self.finish(),
             Command::Held(response) => _ = response.send(self.roster.leases()),
             Command::Spawn(task) => drop(tokio::spawn(task)),
             Command::Disconnect(is_final, done) => {
@@ -197,6 +204,14 @@ impl EventLoop {
             }
         }
         false
+    }
+
+    /// Makes each repetition of a release due now. It is the last one.
+    fn finish(&mut self) {
+        self.is_finishing = true;
+        let repeated = Vec::from_iter(self.releases.extract_if(.., |_, it| it.times > 0));
+        let now = Instant::now();
+        self.releases.extend(repeated.into_iter().map(|((_, owner), it)| ((now, owner), it)));
     }
 
     /// The clock may stand still meanwhile, because no lease is held.
@@ -463,7 +478,7 @@ impl EventLoop {
     }
 
     fn released(&mut self, mut release: Release) {
-        if let Some(next) = release.confirmed() {
+        if let Some(next) = release.confirmed().filter(|_| !self.is_finishing) {
             self.releases.insert((next, release.claim.owner), release);
         }
     }

@@ -54,6 +54,7 @@ enum Command {
     ReleaseLate(Claim, Settings),
     Pause(Pauses, Instant),
     AwaitIdle(oneshot::Sender<()>),
+    Finish,
     Held(oneshot::Sender<Vec<Arc<HeldLease>>>),
     /// The flag is true if no run can need the thread again. The response is whether the thread
     /// ends now.
@@ -134,6 +135,12 @@ impl Keeper {
         let (done, idle) = oneshot::channel();
         let _ = self.0.send(Command::AwaitIdle(done));
         let _ = idle.await;
+    }
+
+    /// For a fence that starts no more runs. The keeper looks only once more for an acquire that
+    /// got no response, and disconnects as soon as it is idle.
+    pub(crate) fn finish(&self) {
+        let _ = self.0.send(Command::Finish);
     }
 
     /// The leases of the runs that have not ended, including lost ones.

@@ -7,6 +7,7 @@ use fence_runtime::{Error, ErrorKind, RunError, Work, admin::Selector};
 use fence_tests::{
     app::{RUNS, eventually, insert},
     jobs::{job, token_of},
+    log,
     owner::Owner,
     parked::{HOUR, OFTEN},
     proxy::{Mode, Proxy, Route},
@@ -35,9 +36,12 @@ mod on_a_server {
         one_that_arrives_after_a_try_that_was_contended_is_released,
         it_is_looked_for_to_the_end_and_released_once,
         looking_for_it_needs_no_lock,
+        a_shutdown_looks_for_it_once_more_and_disconnects,
+        a_closed_pool_ends_the_search_too,
         work_that_is_cancelled_between_two_tries_does_not_run,
     }
     use super::{
+        a_closed_pool_ends_the_search_too, a_shutdown_looks_for_it_once_more_and_disconnects,
         dropped_between_two_tries_it_is_released, given_up_it_is_released,
         it_is_looked_for_to_the_end_and_released_once, looking_for_it_needs_no_lock,
         one_that_arrives_after_a_try_that_was_contended_is_released,
@@ -231,6 +235,47 @@ where
     assert_eq!(keeper.connections(), connections);
     c.ok("COMMIT").await;
     b.end().await.unwrap();
+}
+
+/// The keeper would look for the lease for 30 s, which is longer than a shutdown waits for it.
+async fn a_shutdown_looks_for_it_once_more_and_disconnects<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    log::capture();
+    let (proxy, fence) = behind_a_proxy(&db).await;
+    fence.run(token_of(LEASE)).await.unwrap();
+    proxy.sever_at(D::ACQUIRE, Mode::Pass);
+    let token = fence.run(token_of(LEASE).ttl(HOUR)).await.unwrap();
+    proxy.deliver();
+    eventually("it arrives", async || db.fence_token(LEASE).await == token + 1).await;
+
+    assert!(fence.shutdown(HOUR).await.is_empty());
+    let lines = log::here();
+    assert!(!lines.iter().any(|line| line.message.contains("timed out")), "{lines:?}");
+    assert_eq!(held(&db).await, 0);
+    let is_gone = async || db.view().pids("a keeper").await.is_empty();
+    eventually("the keeper disconnects", is_gone).await;
+}
+
+async fn a_closed_pool_ends_the_search_too<D: TestDb>(db: D)
+where
+    ConnectOptionsOf<D::Db>: Route,
+{
+    let (proxy, through) = Proxy::before(&db, "a").await;
+    let pool = PoolOptions::<D::Db>::new().max_connections(2).connect_lazy_with(through);
+    let builder = fence_tests::builder(pool.clone()).keeper_options(db.options("a keeper"));
+    let fence = builder.migrate().build().await.unwrap();
+    fence.run(token_of(LEASE)).await.unwrap();
+    proxy.sever_at(D::ACQUIRE, Mode::Pass);
+    let begin = std::time::Instant::now();
+    fence.run(token_of(LEASE).ttl(HOUR)).await.unwrap();
+    assert!(proxy.is_severed());
+
+    pool.close().await;
+    let is_gone = async || db.view().pids("a keeper").await.is_empty();
+    eventually("the keeper disconnects", is_gone).await;
+    assert!(begin.elapsed() < Duration::from_secs(30), "it has searched to the end");
 }
 
 /// The late try acquires the lease, although the keeper looks for the lease all the time: looking
