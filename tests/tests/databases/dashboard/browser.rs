@@ -18,7 +18,10 @@ use fence_tests::{
 };
 use serde_json::json;
 use sqlx::Sqlite;
-use tokio::{net::TcpListener, sync::oneshot};
+use tokio::{
+    net::TcpListener,
+    sync::{Notify, oneshot},
+};
 
 use super::{
     chromium::Browser,
@@ -260,6 +263,55 @@ async fn a_crashed_worker_shows_its_error_and_starts_with_a_button() {
     eventually("the restart", || async { db.int(failed).await == 0 }).await;
     browser.refresh_now().await;
     browser.shows("Running").await;
+    fence.shutdown(Duration::from_secs(60)).await;
+    browser.client.close().await.unwrap();
+}
+
+#[fenced_job(lease = "export", every = "365d", ttl = "1h")]
+async fn export(_: &FenceCtx<Sqlite>, end: Arc<Notify>) -> Result<(), Error> {
+    end.notified().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paused_job_shows_its_run_until_that_ends() {
+    let _machine = witness::whole_machine().await;
+    let browser = Browser::start().await;
+    let db = SqliteDb::open().await;
+    let (fence, end) = (db.fence().await, Arc::new(Notify::new()));
+    let gate = end.clone();
+    let scheduler = fence.scheduler().job(move || export(gate.clone()));
+    scheduler.poll_interval(Duration::from_millis(50)).spawn();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let dashboard = Dashboard::new(fence.admin()).actions(true).local_router();
+    tokio::spawn(axum::serve(listener, dashboard).into_future());
+    let running = "SELECT count(*) FROM fenced_job_work WHERE state = 'running'";
+    eventually("the run", || async { db.int(running).await == 1 }).await;
+    let badges = |expected: &str| {
+        format!(
+            "[...document.querySelector('tbody tr').querySelectorAll('.badge')]
+                .map(it => it.textContent).join() === '{expected}'"
+        )
+    };
+
+    browser.client.goto(&url).await.unwrap();
+    browser.click("a[href*=pause]", "Pause every job?").await;
+    browser.click("button", "The pause has begun").await;
+    for page in ["", "?search="] {
+        browser.client.goto(&format!("{url}{page}")).await.unwrap();
+        browser.shows("Everything is paused").await;
+        browser.until(&badges("Paused,Running")).await;
+    }
+
+    end.notify_one();
+    eventually("its end", || async { db.int(running).await == 0 }).await;
+    fence.released().await;
+    browser.refresh_now().await;
+    browser.until(&badges("Paused")).await;
+
+    browser.client.goto(&format!("{url}?history=zzz")).await.unwrap();
+    browser.shows("This page cannot be shown").await;
     fence.shutdown(Duration::from_secs(60)).await;
     browser.client.close().await.unwrap();
 }

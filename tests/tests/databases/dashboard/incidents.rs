@@ -1,21 +1,30 @@
 //! What the pages show in an incident: a run that goes on, the cause, and the way to the work.
 
+use std::future::pending;
+
+use fence_runtime::{Error, Work, dashboard::Dashboard};
 use fence_tests::{
     conformance,
-    parked::Parked,
+    jobs::{job, token_of},
+    parked::{HOUR, Parked},
     servers::{TestDb, sqlite},
+    stepper::within,
 };
+use tokio::sync::mpsc;
 
 use super::client::{add_overdue_job, add_unfinished, get, post, with_leases};
 
-conformance! { on postgres, sqlite, mysql, mariadb: a_run_is_shown_whatever_its_health }
+conformance! { on postgres, sqlite, mysql, mariadb:
+    a_run_is_shown_whatever_its_health,
+    the_attempt_after_a_takeover_is_shown_as_running,
+}
 
 const RUNNING: &str = "<span class=\"badge busy\">Running";
 
 async fn a_run_is_shown_whatever_its_health<D: TestDb>(db: D) {
     let (fence, app) = with_leases(&db, &["failing", "idle"]).await;
     db.sql("UPDATE fenced_job_leases SET outcome = 'failed: no funds'").await;
-    let retry = Parked::start(&fence, "failing", fence_tests::parked::HOUR).await;
+    let retry = Parked::start(&fence, "failing", HOUR).await;
     db.sql("UPDATE fenced_job_leases SET renewed_at = acquired_at WHERE fence_token = 2").await;
     post(&app, "/?action=pause&all=true", "reason=upgrade").await;
 
@@ -27,6 +36,33 @@ async fn a_run_is_shown_whatever_its_health<D: TestDb>(db: D) {
     get(&app, "/?lease=failing").await.shows(200, &["<h1>", RUNNING, "Holder"]);
     get(&app, "/?lease=idle").await.lacks(RUNNING);
     drop(retry);
+}
+
+async fn the_attempt_after_a_takeover_is_shown_as_running<D: TestDb>(db: D) {
+    let (started, mut attempts) = mpsc::unbounded_channel();
+    let payout = || {
+        let started = started.clone();
+        let payout = job("payout", move |ctx| {
+            Box::pin(async move {
+                started.send(ctx.attempt()).unwrap();
+                pending::<Result<(), Error>>().await
+            })
+        });
+        payout.work(Work::once("7").name("pay")).ttl(HOUR).wait(HOUR)
+    };
+    let (crashed, successor) = (db.fence_as("a").await, db.fence_as("b").await);
+    let first = tokio::spawn(crashed.run(payout()));
+    assert_eq!(within("the first attempt", attempts.recv()).await, Some(Some(1)));
+    assert!(db.expire("payout").await);
+    let second = tokio::spawn(successor.run(payout()));
+    assert_eq!(within("the second attempt", attempts.recv()).await, Some(Some(2)));
+
+    let app = Dashboard::new(successor.admin()).router();
+    for page in ["/", "/?search=", "/?job=pay", "/?lease=payout"] {
+        get(&app, page).await.shows(200, &[RUNNING]);
+    }
+    first.abort();
+    second.abort();
 }
 
 #[tokio::test]
@@ -61,8 +97,8 @@ async fn an_invalid_address_gets_a_page() {
 async fn the_bars_of_periods_name_their_zone() {
     let db = sqlite().await;
     let fence = db.fence().await;
-    let work = fence_runtime::Work::cron("* * * * *", "Asia/Tokyo").name("bill");
-    fence.run(fence_tests::jobs::token_of("a").work(work)).await.unwrap();
-    let app = fence_runtime::dashboard::Dashboard::new(fence.admin()).router();
+    let work = Work::cron("* * * * *", "Asia/Tokyo").name("bill");
+    fence.run(token_of("a").work(work)).await.unwrap();
+    let app = Dashboard::new(fence.admin()).router();
     get(&app, "/?job=bill").await.shows(200, &["Recent periods", "Times are in Asia/Tokyo"]);
 }
