@@ -61,6 +61,8 @@ pub struct Job {
     pub has_step: bool,
     /// It writes `early` and `late` through a fenced pool, and holds between them.
     pub has_pool: bool,
+    /// Only the working tree has that option.
+    pub is_enabled: bool,
     pub end: End,
 }
 

@@ -8,6 +8,7 @@
 mod checks;
 mod compare;
 mod delay;
+mod disabled;
 mod fenced_pool;
 #[path = "../protocol.rs"]
 mod protocol;
@@ -43,6 +44,7 @@ fn main() {
         run("a fenced pool beside the release".to_owned(), &fenced_pool::take_over);
     }
     run("a delay beside the release".to_owned(), &delay::share);
+    run("a disabled job beside the release".to_owned(), &disabled::revert);
     let first = number("FENCE_TEST_SEED").unwrap_or(1);
     for seed in first..first + number("FENCE_TEST_ROUNDS").unwrap_or(6) {
         run(format!("history {seed}"), &|world| random::hand_over(world, seed));

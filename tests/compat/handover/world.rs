@@ -82,6 +82,7 @@ pub fn job(lease: &str, kind: Kind) -> Job {
         max_attempts: 2,
         has_step,
         has_pool: false,
+        is_enabled: true,
         end: End::Succeeds,
     }
 }

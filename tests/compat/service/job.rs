@@ -69,6 +69,8 @@ impl<DB: Backend> FencedJob for Runnable<DB> {
         };
         #[cfg(feature = "release")]
         let work = work.required(true).delay(Duration::from_hours(self.0.delay_hours));
+        #[cfg(feature = "tree")]
+        let work = work.enabled(self.0.is_enabled);
         work.name(name).max_attempts(*max_attempts).backoff(BACKOFF, BACKOFF)
     }
 
