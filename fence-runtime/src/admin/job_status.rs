@@ -26,6 +26,7 @@ use crate::{
 };
 
 const STALLED: &str = "never finishing: it keeps failing or being postponed";
+const UNSTABLE: &str = "unstable: it runs again after a failure, and counts as up after a minute";
 const PAUSING: &str = "pausing: its run has not stopped yet";
 const WAITING: &str = "postponed: the job has asked to continue later";
 
@@ -174,10 +175,13 @@ impl Jobs {
         let conflict = self.conflicts.iter().find(|it| it.schedule_id == job.schedule_id);
         let conflict = conflict.filter(|_| !job.is_retired()).map(Conflict::describe);
         let has_conflict = conflict.is_some();
-        let is_held_up = health == Health::Overdue && job.error.is_none();
+        // Work that was given up is more urgent, and must not hide that the job no longer starts.
+        let is_overdue = judged.health == Health::Overdue
+            || own.iter().any(|it| it.work.health == Health::Overdue);
+        let is_held_up = is_overdue && job.error.is_none();
         let cause = conflict
             .or_else(|| self.lease_cause.clone().filter(|_| is_held_up))
-            .or_else(|| cause(job, health, (latest, &own), next_run, clock, is_held));
+            .or_else(|| cause(job, is_overdue, (latest, &own), next_run, clock, is_held));
         let cause = latest.and_then(|it| self.pausing(it)).or(cause);
         let is_running = attempt.as_ref().is_some_and(|it| it.running);
         let has_extra_runs = has_periods && !job.required;
@@ -273,7 +277,7 @@ fn not_started(is_held: bool) -> &'static str {
 /// that the schedule tries.
 fn cause(
     job: &ScheduleRow,
-    health: Health,
+    is_overdue: bool,
     (latest, own): (Option<&ShownWork>, &[&ShownWork]),
     next_run: Option<i64>,
     clock: &Clock,
@@ -286,12 +290,13 @@ fn cause(
         _ if job.is_disabled() => "disabled: its option `enabled` is false".into(),
         _ if job.is_retired() => "retired: no replica schedules it".into(),
         Some(error) => format!("rejected: {error}"),
-        _ if health != Health::Overdue => {
+        _ if !is_overdue => {
             let is_postponed = has(|it| it.work.row.phase().delay() == Delay::Postponed);
             return delay.or_else(|| is_postponed.then(|| WAITING.into()));
         }
         _ if own.iter().any(|it| it.is_stalled) => STALLED.into(),
-        _ if job.is_continuous() && (!is_held || has(|it| it.is_running)) => {
+        _ if job.is_continuous() && has(|it| it.is_running) => UNSTABLE.into(),
+        _ if job.is_continuous() && !is_held => {
             match is_retried || has(|it| it.work.row.attempts > 1) {
                 true => "not started: it keeps failing".into(),
                 false => "not started: no replica runs the continuous job".into(),

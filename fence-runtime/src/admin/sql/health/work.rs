@@ -230,12 +230,13 @@ fn late_at_last_change(clock: &Clock) -> String {
     format!("w.updated_at - {}", clock.now - clock.overdue_before)
 }
 
-/// `once` work has had no new step by its deadline, which is stored in `first_due_at`.
+/// `once` work has had no new step by its deadline, which is stored in `first_due_at`. Work with a
+/// cause is listed as unfinished, and its retry may come long after that deadline.
 fn has_passed_deadline(clock: &Clock, attempt: &Attempt) -> String {
     let Attempt { is_running, is_postponed, .. } = attempt;
     format!(
-        "(w.kind = 'once' AND w.state IN ('waiting', 'running') AND w.first_due_at < \
-            CASE WHEN {is_running} OR {is_postponed} THEN {} ELSE {} END)",
+        "(w.kind = 'once' AND w.state IN ('waiting', 'running') AND w.cause IS NULL \
+            AND w.first_due_at < CASE WHEN {is_running} OR {is_postponed} THEN {} ELSE {} END)",
         late_at_last_change(clock),
         clock.overdue_before
     )
