@@ -16,7 +16,10 @@ use super::{
     pages::{self, Page, View, confirm::Facts},
 };
 use crate::{
-    admin::{HistoryEntry, HistoryOutcome, HistoryQuery, PastOccurrence, Selector, shown::Shown},
+    admin::{
+        HistoryEntry, HistoryOutcome, HistoryQuery, PastOccurrence, Selector, WorkAction,
+        shown::Shown,
+    },
     base::{
         error::{Error, ErrorKind},
         model::lease::LeaseName,
@@ -112,7 +115,12 @@ impl Dashboard {
                     _ => {}
                 }
             };
-            facts.work = Some(self.admin.summarize(&selector, total, visit).await?);
+            let work = facts.work.insert(self.admin.summarize(&selector, total, visit).await?);
+            if work.total == 0 && selector.selects_work() {
+                let action =
+                    if action == Action::Retry { WorkAction::Retry } else { WorkAction::Dismiss };
+                facts.advice = command::advice(&self.admin, action, &link.selector()?).await;
+            }
         }
         if action == Action::Cancel {
             let open = facts.open.insert(self.admin.open_work(&link.selector()?).await?);

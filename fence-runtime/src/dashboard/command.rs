@@ -101,10 +101,11 @@ pub(super) async fn perform(command: Command) -> Result<Effect, Error> {
 }
 
 async fn retry(command: &Command) -> Result<Effect, Error> {
-    let Command { admin, selector, reason, .. } = command;
+    let Command { admin, selector, count: shown, reason, .. } = command;
     let retried = admin.retry(&selector.clone().with_failing(), reason, |_| ()).await?;
     let Retried { requested, allowed, already_pending, already_due, obstacles } = &retried;
     Ok(match (*requested, obstacles.first_key_value()) {
+        (1.., None) if requested < shown => Changed(Notice::PartlyRetried, Some(*requested)),
         (1.., None) => Changed(Notice::Retried, Some(*requested)),
         (1.., Some(_)) => Changed(Notice::NotRetried, Some(*requested)),
         _ if *allowed > 0 => Changed(Notice::RunAllowed, None),
@@ -139,10 +140,17 @@ async fn unchanged(admin: &Admin<()>, action: WorkAction, selector: &Selector) -
     if !selector.selects_work() {
         return Unchanged("No selected work is still as the form has shown it.".into());
     }
-    // The action has its result already, so an error here must not change that.
+    Unchanged(advice(admin, action, selector).await.unwrap_or_else(outdated))
+}
+
+/// What has become of the work that a key selects. It only adds to a result, so it ignores errors.
+pub(super) async fn advice(
+    admin: &Admin<()>,
+    action: WorkAction,
+    selector: &Selector,
+) -> Option<String> {
     let advice = admin.advice(action, selector).await.unwrap_or_default();
-    let advice = Vec::from_iter(advice.iter().map(|advice| sentence(advice) + "."));
-    Unchanged(if advice.is_empty() { outdated() } else { advice.join(" ") })
+    advice.iter().map(|it| sentence(it) + ".").reduce(|all, next| format!("{all} {next}"))
 }
 
 fn requested(request: &Request, before: Option<LeaseReport>) -> Effect {

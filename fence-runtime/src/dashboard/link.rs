@@ -70,6 +70,7 @@ pub(crate) enum Notice {
     JobPaused,
     JobResumed,
     Retried,
+    PartlyRetried,
     NotRetried,
     RunAllowed,
     Dismissed,

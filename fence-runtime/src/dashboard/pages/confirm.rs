@@ -29,6 +29,8 @@ pub(crate) struct Facts {
     pub(crate) work: Option<UnfinishedSummary>,
     /// How an operator has closed that work: `cancelled` or `dismissed`.
     pub(crate) closed: Option<&'static str>,
+    /// What has become of the work with the link's key, if the action does not select it.
+    pub(crate) advice: Option<String>,
     /// The work that is waiting or running.
     pub(crate) open: Option<Vec<OpenWork>>,
     /// The reason of the pause.
@@ -58,8 +60,11 @@ pub(crate) fn page(view: View<'_>, action: Action, facts: &Facts, shown: &Shown)
             }
             @if is_empty {
                 p.callout.plain {
-                    "No work is selected. It may have been resolved meanwhile."
-                    @if link.key.is_some() { " Otherwise check the key, which must be whole." }
+                    "No work is selected. "
+                    @if let Some(advice) = &facts.advice { (advice) } @else {
+                        "It may have been resolved meanwhile."
+                        @if link.key.is_some() { " Otherwise check the key, which must be whole." }
+                    }
                 }
             } @else {
                 p.callout.(if is_risky { "warn" } else { "plain" }) { (effect) }
@@ -175,7 +180,8 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         Action::Pause if of_many => (
             if of_job { "Pause this job?" } else { "Pause every job?" },
             "No replica starts a run on any lease, including future ones, until this is resumed. \
-             Runs in progress are told to stop, at no cost in attempts.",
+             Runs in progress are told to stop, at no cost in attempts. A job without steps \
+             runs to its end and commits, unless it watches for that or you revoke its lease.",
         ),
         Action::Resume if of_many => (
             if of_job { "Resume this job?" } else { "Resume every job?" },
@@ -204,7 +210,9 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         ),
         Action::Pause => (
             "Pause this lease?",
-            "No replica starts its jobs until it is resumed. A run in progress is told to stop.",
+            "No replica starts its jobs until it is resumed. A run in progress is told to stop. A \
+             job without steps runs to its end and commits, unless it watches for that or you \
+             revoke the lease.",
         ),
         Action::Resume => (
             "Resume this lease?",

@@ -203,6 +203,8 @@ fn oldest_work(page: &JobsPage, job: &JobSummary) -> Markup {
     html! {
         @if job.oldest_work_since.is_some() {
             (duration(page.oldest_work_age(job))) small { "without progress" }
+        } @else if job.unfinished > 0 {
+            span.muted { "only unfinished work" }
         } @else {
             span.muted { "none is due" }
         }

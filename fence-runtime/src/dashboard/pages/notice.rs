@@ -39,6 +39,10 @@ fn describe(notice: Notice, count: u64) -> (&'static str, String) {
             ),
         ),
         Notice::Retried => ("busy", format!("A retry of {work} was requested.")),
+        Notice::PartlyRetried => (
+            "busy",
+            format!("A retry of {work} was requested. The rest was already due, or has changed."),
+        ),
         Notice::NotRetried => (
             "warn",
             format!("A retry of {work} was requested, but some selected work cannot start now."),

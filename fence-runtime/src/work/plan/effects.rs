@@ -90,7 +90,9 @@ impl Unit<'_> {
         if let (Trigger | Retry | Rerun, Some(time)) = (action, self.waits_until) {
             return format!("{subject} {}", delay::refusal(time, self.phase.is_open()));
         }
-        format!("{subject} is {}. {}", self.word(), self.command(action))
+        let is_closed = matches!(self.phase, Phase::Cancelled | Phase::Dismissed(_));
+        let why = if is_closed { " The history shows who has closed it, and why." } else { "" };
+        format!("{subject} is {}.{why} {}", self.word(), self.command(action))
     }
 
     pub(crate) fn command(self, action: WorkAction) -> String {
