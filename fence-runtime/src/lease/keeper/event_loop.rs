@@ -64,8 +64,8 @@ struct EventLoop {
     releases_next: bool,
     backoff: Backoff,
     await_idle: Vec<oneshot::Sender<()>>,
-    /// See [`Keeper::finish`](super::Keeper::finish).
-    is_finishing: bool,
+    /// When [`Keeper::finish`](super::Keeper::finish) was called.
+    finishing_since: Option<Instant>,
 }
 
 pub(super) async fn run(
@@ -90,7 +90,7 @@ pub(super) async fn run(
         releases_next: true,
         backoff: Backoff::default(),
         await_idle: Vec::new(),
-        is_finishing: false,
+        finishing_since: None,
     };
     let mut is_closed = false;
     while !(is_closed && this.is_idle()) {
@@ -113,7 +113,7 @@ pub(super) async fn run(
         if this.is_idle() {
             this.await_idle.drain(..).for_each(|done| _ = done.send(()));
         }
-        if this.is_finishing {
+        if this.finishing_since.is_some() {
             this.disconnect().await;
         }
     }
@@ -208,9 +208,8 @@ impl EventLoop {
 
     /// Makes each repetition of a release due now. It is the last one.
     fn finish(&mut self) {
-        self.is_finishing = true;
+        let now = *self.finishing_since.insert(Instant::now());
         let repeated = Vec::from_iter(self.releases.extract_if(.., |_, it| it.times > 0));
-        let now = Instant::now();
         self.releases.extend(repeated.into_iter().map(|((_, owner), it)| ((now, owner), it)));
     }
 
@@ -433,8 +432,8 @@ impl EventLoop {
                 self.succeeded(conn);
                 for (place, release) in batch.into_iter().enumerate() {
                     match released.get(place) {
-                        Some(Released::Yes | Released::NotHeld) => self.released(release),
-                        Some(Released::AndGivenUp) => self.released(release.reported()),
+                        Some(Released::Yes | Released::NotHeld) => self.released(release, sent),
+                        Some(Released::AndGivenUp) => self.released(release.reported(), sent),
                         Some(Released::RowGone) => self.release_unmatched(release),
                         _ => self.retry_release(release, LOCKED),
                     }
@@ -477,10 +476,15 @@ impl EventLoop {
         }
     }
 
-    fn released(&mut self, mut release: Release) {
-        if let Some(next) = release.confirmed().filter(|_| !self.is_finishing) {
-            self.releases.insert((next, release.claim.owner), release);
-        }
+    fn released(&mut self, mut release: Release, sent: Instant) {
+        let Some(next) = release.confirmed() else { return };
+        let next = match self.finishing_since {
+            None => next,
+            // The lost acquire may have arrived since then.
+            Some(since) if sent < since => since,
+            Some(_) => return,
+        };
+        self.releases.insert((next, release.claim.owner), release);
     }
 
     /// A job that ends before its first renewal shows only here that the database has moved.
