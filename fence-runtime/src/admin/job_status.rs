@@ -286,6 +286,8 @@ fn cause(
     let delay = job.delay.clone().filter(|_| next_run.is_some_and(|at| at < clock.now));
     let has = |test: fn(&ShownWork) -> bool| latest.is_some_and(test);
     let is_retried = latest.and_then(|it| it.retry_at).is_some_and(|at| at >= clock.overdue_before);
+    // A request also makes work due, but only a replica plans the next period.
+    let is_planned = job.next_start().is_none_or(|at| at >= clock.overdue_before);
     Some(match &job.error {
         _ if job.is_disabled() => "disabled: its option `enabled` is false".into(),
         _ if job.is_retired() => "retired: no replica schedules it".into(),
@@ -306,7 +308,7 @@ fn cause(
             "hung: its run has lasted too long, and has no `max_runtime` or `progress_timeout`"
                 .into()
         }
-        _ if has(|it| it.is_running) || (is_retried && delay.is_none()) => {
+        _ if has(|it| it.is_running) || (is_retried && is_planned && delay.is_none()) => {
             "never finishing: two occurrences have passed without a success".into()
         }
         _ => delay.filter(|_| !is_held).unwrap_or_else(|| not_started(is_held).into()),

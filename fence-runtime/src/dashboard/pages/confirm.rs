@@ -181,7 +181,7 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
             if of_job { "Pause this job?" } else { "Pause every job?" },
             "No replica starts a run on any lease, including future ones, until this is resumed. \
              Runs in progress are told to stop, at no cost in attempts. A job without steps \
-             runs to its end and commits, unless it watches for that or you revoke its lease.",
+             runs to its end and commits, unless it watches for a stop or you revoke its lease.",
         ),
         Action::Resume if of_many => (
             if of_job { "Resume this job?" } else { "Resume every job?" },
@@ -211,7 +211,7 @@ fn describe(action: Action, link: &Link) -> (&'static str, &'static str) {
         Action::Pause => (
             "Pause this lease?",
             "No replica starts its jobs until it is resumed. A run in progress is told to stop. A \
-             job without steps runs to its end and commits, unless it watches for that or you \
+             job without steps runs to its end and commits, unless it watches for a stop or you \
              revoke the lease.",
         ),
         Action::Resume => (

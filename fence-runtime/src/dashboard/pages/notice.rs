@@ -41,7 +41,7 @@ fn describe(notice: Notice, count: u64) -> (&'static str, String) {
         Notice::Retried => ("busy", format!("A retry of {work} was requested.")),
         Notice::PartlyRetried => (
             "busy",
-            format!("A retry of {work} was requested. The rest was already due, or has changed."),
+            format!("A retry of {work} was requested. The rest is under way, or has changed."),
         ),
         Notice::NotRetried => (
             "warn",

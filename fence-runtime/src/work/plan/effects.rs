@@ -91,7 +91,7 @@ impl Unit<'_> {
             return format!("{subject} {}", delay::refusal(time, self.phase.is_open()));
         }
         let is_closed = matches!(self.phase, Phase::Cancelled | Phase::Dismissed(_));
-        let why = if is_closed { " The history shows who has closed it, and why." } else { "" };
+        let why = if is_closed { " See the history for who closed it, and why." } else { "" };
         format!("{subject} is {}.{why} {}", self.word(), self.command(action))
     }
 

@@ -88,6 +88,7 @@ async fn work_that_was_given_up_does_not_hide_that_no_replica_runs() {
     let cause = "Not started: no replica has started the due run";
     get(&app, "/?job=bill").await.shows(200, &[">Retire<", cause, "only unfinished work"]);
     get(&app, "/?lease=a").await.shows(200, &[cause, "no funds"]);
+    post(&app, "/?job=bill&action=retry", "").await.shows(200, &["A retry of 1 unit", cause]);
 }
 
 #[tokio::test]
@@ -130,10 +131,10 @@ async fn a_retry_says_what_a_colleague_has_dismissed() {
     let forms = [Form::open(&app, one).await, Form::open(&app, "/?job=pay&action=retry").await];
     post(&app, "/?lease=a&job=pay&key=7&action=dismiss", "reason=paid").await;
 
-    let closed = "is dismissed. The history shows who has closed it, and why.";
+    let closed = "is dismissed. See the history for who closed it, and why.";
     forms[0].submit("").await.shows(409, &[closed]);
     get(&app, one).await.shows(200, &["No work is selected", closed]).lacks("check the key");
-    forms[1].submit("").await.shows(200, &["A retry of 1 unit", "The rest was already due, or"]);
+    forms[1].submit("").await.shows(200, &["A retry of 1 unit", "The rest is under way, or"]);
 }
 
 #[tokio::test]
