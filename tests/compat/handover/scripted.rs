@@ -1,6 +1,8 @@
 //! An old release writes every kind of state, and keeps running while the new one takes over.
 //! Each lease is named after its state.
 
+use serde_json::Value;
+
 use crate::{
     protocol::{Action, Command, End, Job, Kind},
     service::Service,
@@ -239,10 +241,16 @@ fn assert_new_replica_continues(world: &mut World, new: &mut Service, format: u8
 
     if format == 6 {
         let listed = rows(new.call(Command::Unfinished));
-        let listed =
-            listed.iter().map(|it| format!("{} {}", text(&it["lease"]), text(&it["cause"])));
-        let mut listed = Vec::from_iter(listed);
+        let line = |row: &Value| ["lease", "job", "cause"].map(|it| text(&row[it])).join(" ");
+        let mut listed = Vec::from_iter(listed.iter().map(line));
         listed.dedup();
-        assert_eq!(listed, ["given-up given_up", "once-given-up given_up", "range missed"]);
+        // `report` is required and has no `catch_up`, and two of its periods have passed in a day.
+        let expected = [
+            "given-up bill given_up",
+            "once-given-up bill given_up",
+            "range bill missed",
+            "steady report missed",
+        ];
+        assert_eq!(listed, expected);
     }
 }
