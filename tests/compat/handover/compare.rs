@@ -160,6 +160,8 @@ impl Lease {
         match (list, field) {
             ("work", "cause") if range_start.is_some_and(|(start, _)| old[field] == start) => true,
             (_, "cause") if without_advice.is_some_and(|cause| old[field] == cause) => true,
+            // Format 6 does not say why a job is overdue if it has also given work up.
+            ("schedule", "cause") if old[field].is_null() && new["given_up"].is_string() => true,
             ("unfinished", "row") | ("work", _) if self.was_hidden(&new["work_key"]) => true,
             ("unfinished", "cause" | "attempts" | "last_error" | "updated_at" | "obstacle") => {
                 self.is_merged
