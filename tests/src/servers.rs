@@ -255,9 +255,10 @@ fn raise_file_limit() {
     rlimit::increase_nofile_limit(10_240).expect("the limit of open files can be raised");
 }
 
-/// A test that takes longer than this hangs. Long runs by hand get a second more for each round.
+/// A test that takes longer than this hangs. The slowest ones need up to a minute of CPU time, and
+/// may share two cores with 15 others and a build. Long runs by hand get more for each round.
 fn test_limit() -> Duration {
-    Duration::from_secs(300 + 2 * crate::rounds())
+    Duration::from_secs(900 + 2 * crate::rounds())
 }
 
 /// Opens the database and runs a test body on it, on a runtime of its own. What
