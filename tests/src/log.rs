@@ -48,8 +48,8 @@ struct Log {
     threads: HashMap<ThreadId, Vec<Line>>,
     /// The keeper thread of each lease: the first one that has logged something about it.
     keepers: HashMap<String, ThreadId>,
-    /// The freezes that no keeper has reached yet, by lease.
-    freezes: HashMap<String, mpsc::Receiver<()>>,
+    /// The freezes that no thread has reached yet.
+    freezes: HashMap<FreezePoint, mpsc::Receiver<()>>,
 }
 
 static LOG: LazyLock<Mutex<Log>> = LazyLock::new(Mutex::default);
@@ -113,24 +113,36 @@ pub fn take() -> Vec<Line> {
     std::mem::take(&mut *LOG.lock().unwrap()).threads.into_values().flatten().collect()
 }
 
-/// Blocks a keeper's thread until it is dropped.
+/// A lease and a message. Without a message, it is any event of the lease's keeper.
+type FreezePoint = (String, Option<String>);
+
+/// Blocks a thread until it is dropped.
 pub struct Freeze {
-    lease: String,
+    point: FreezePoint,
     _thaw: mpsc::Sender<()>,
 }
 
 /// Freezes the keeper that next logs an event about this lease, such as its release.
 pub fn freeze_keeper_at(lease: &str) -> Freeze {
-    let (thaw, thawed) = mpsc::channel();
-    LOG.lock().unwrap().freezes.insert(lease.to_owned(), thawed);
-    Freeze { lease: lease.to_owned(), _thaw: thaw }
+    Freeze::new((lease.to_owned(), None))
+}
+
+/// Freezes the thread that next logs this message about this lease.
+pub fn freeze_at(lease: &str, message: &str) -> Freeze {
+    Freeze::new((lease.to_owned(), Some(message.to_owned())))
 }
 
 impl Freeze {
-    /// Waits until the keeper is frozen.
+    fn new(point: FreezePoint) -> Self {
+        let (thaw, thawed) = mpsc::channel();
+        LOG.lock().unwrap().freezes.insert(point.clone(), thawed);
+        Self { point, _thaw: thaw }
+    }
+
+    /// Waits until the thread is frozen.
     pub async fn reached(&self) {
-        let is_frozen = async || !LOG.lock().unwrap().freezes.contains_key(&self.lease);
-        crate::app::eventually("the keeper is frozen", is_frozen).await;
+        let is_frozen = async || !LOG.lock().unwrap().freezes.contains_key(&self.point);
+        crate::app::eventually("the thread is frozen", is_frozen).await;
     }
 }
 
@@ -147,11 +159,15 @@ impl Subscriber for Capture {
         event.record(&mut line);
         let (thread, mut log) = (thread::current(), LOG.lock().unwrap());
         let mut freeze = None;
-        if thread.name() == Some("fence-keeper")
-            && let Some(lease) = line.field("lease")
-        {
-            log.keepers.entry(lease.to_owned()).or_insert(thread.id());
-            freeze = log.freezes.remove(lease);
+        if let Some(lease) = line.field("lease") {
+            let is_keeper = thread.name() == Some("fence-keeper");
+            if is_keeper {
+                log.keepers.entry(lease.to_owned()).or_insert(thread.id());
+            }
+            let is_reached = |(name, message): &FreezePoint, _: &mut _| {
+                name == lease && message.as_ref().map_or(is_keeper, |it| *it == line.message)
+            };
+            freeze = log.freezes.extract_if(is_reached).next().map(|(_, thawed)| thawed);
         }
         log.threads.entry(thread.id()).or_default().push(line);
         drop(log);

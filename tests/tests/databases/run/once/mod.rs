@@ -7,9 +7,7 @@ mod mark;
 mod replicas;
 
 use std::{
-    future::poll_fn,
     sync::atomic::{AtomicUsize, Ordering},
-    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -29,7 +27,7 @@ use fence_tests::{
     witness::real_time,
 };
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     work_is_done_once,
@@ -102,15 +100,13 @@ async fn a_holder_that_leaves_at_once_makes_no_call_busy<D: TestDb>(db: D) {
     let lease = log::lease(LEASE);
     let fence = db.fence().await;
     let holder = Owner::start(&db, "b", &lease).await.unwrap();
-    let mut run = Box::pin(fence.run(token_of(&lease).work(Work::once("payout"))));
-    let first_try = poll_fn(|cx| {
-        assert!(run.as_mut().poll(cx).is_pending(), "one try has ended the call");
-        let is_contended = log::about(&lease).iter().any(|it| it.message == "lease contended");
-        if is_contended { Poll::Ready(()) } else { Poll::Pending }
-    });
-    within("the first try", first_try).await;
+    let first_try = log::freeze_at(&lease, "lease contended");
+    let run = fence.run(token_of(&lease).work(Work::once("payout")));
+    let run = spawn_blocking(|| Handle::current().block_on(run));
+    first_try.reached().await;
     holder.end().await.unwrap();
-    assert_eq!(run.await.unwrap(), 2);
+    drop(first_try);
+    assert_eq!(within("the second try", run).await.unwrap().unwrap(), 2);
 }
 
 /// Nor is it in anybody's way.
