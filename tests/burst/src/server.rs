@@ -14,8 +14,8 @@ use tokio::{
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub struct Server {
-    /// Without a database.
-    url: String,
+    pub port: u16,
+    password: String,
     /// The container ends when its standard input closes, however this process ends.
     container: Child,
 }
@@ -38,8 +38,7 @@ impl Server {
             .stdout(Stdio::null())
             .spawn()
             .context("this benchmark needs Docker")?;
-        let url = format!("postgres://postgres:{password}@127.0.0.1:{port}");
-        let mut server = Self { url, container };
+        let mut server = Self { port, password, container };
         let started = async {
             while server.connect().await.is_err() {
                 ensure!(server.container.try_wait()?.is_none(), "the container has ended");
@@ -51,7 +50,12 @@ impl Server {
         Ok(server)
     }
 
-    /// Returns its URL. The checkpoint flushes what the previous contender has written.
+    /// The port is the server's own, or that of a proxy.
+    pub fn url(&self, port: u16, database: &str) -> String {
+        format!("postgres://postgres:{}@127.0.0.1:{port}/{database}", self.password)
+    }
+
+    /// Returns its name. The checkpoint flushes what the previous contender has written.
     pub async fn new_database(&self) -> Result<String> {
         let name = format!("burst_{}", fastrand::u64(..));
         let mut conn = self.connect().await?;
@@ -59,10 +63,10 @@ impl Server {
             sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut conn).await?;
         }
         conn.close().await?;
-        Ok(format!("{}/{name}", self.url))
+        Ok(name)
     }
 
     async fn connect(&self) -> sqlx::Result<PgConnection> {
-        PgConnection::connect(&format!("{}/postgres", self.url)).await
+        PgConnection::connect(&self.url(self.port, "postgres")).await
     }
 }

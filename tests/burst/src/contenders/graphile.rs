@@ -10,7 +10,10 @@ use graphile_worker::{
 use serde::{Deserialize, Serialize};
 
 use super::PREFETCHED;
-use crate::workload::{AT_ONCE, Workload};
+use crate::{
+    figures::Figures,
+    workload::{AT_ONCE, Workload},
+};
 
 #[derive(Clone, Deserialize, Serialize)]
 struct Update {
@@ -30,7 +33,7 @@ impl TaskHandler for Update {
     }
 }
 
-pub async fn run(workload: &Workload) -> Result<Duration> {
+pub async fn run(workload: &Workload) -> Result<Figures> {
     let worker = WorkerOptions::default()
         .pg_pool(workload.pool.clone())
         .concurrency(AT_ONCE)
@@ -43,14 +46,17 @@ pub async fn run(workload: &Workload) -> Result<Duration> {
     let queue = worker.create_utils();
     let burst = async {
         super::start_up().await;
-        let (started, options) = (Instant::now(), JobSpec::default());
-        let jobs = Vec::from_iter(Workload::rows().map(|row| (Update { row }, &options)));
-        queue.add_jobs(&jobs).await?;
-        workload.all_finished().await?;
-        Ok(started.elapsed())
+        let enqueue = async || {
+            let started = Instant::now();
+            let options = JobSpec::default();
+            let jobs = Vec::from_iter(Workload::rows().map(|row| (Update { row }, &options)));
+            queue.add_jobs(&jobs).await?;
+            Ok(started)
+        };
+        workload.measure(0, enqueue).await
     };
     tokio::select! {
-        elapsed = burst => elapsed,
+        figures = burst => figures,
         ended = worker.run() => anyhow::bail!("the worker has ended: {ended:?}"),
     }
 }

@@ -1,12 +1,15 @@
 //! The write between the two statements of ShedLock, which take a lock and give it back. It has no
 //! fencing, and no record that the work is done.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use tokio::task::JoinSet;
 
-use crate::workload::{AT_ONCE, Workload};
+use crate::{
+    figures::Figures,
+    workload::{AT_ONCE, Workload},
+};
 
 const CREATE: &str = "
     CREATE TABLE locks (name bigint PRIMARY KEY, lock_until timestamptz NOT NULL,
@@ -17,20 +20,24 @@ const LOCK: &str = "
     WHERE name = $1 AND lock_until <= now()";
 const UNLOCK: &str = "UPDATE locks SET lock_until = now() WHERE name = $1 AND locked_by = 'burst'";
 
-pub async fn run(workload: &Workload) -> Result<Duration> {
+pub async fn run(workload: &Workload) -> Result<Figures> {
     sqlx::raw_sql(CREATE).execute(&workload.pool).await?;
-    let started = Instant::now();
     let clients = (0..AT_ONCE).map(|first| {
         let workload = workload.clone();
         async move {
             for row in Workload::rows().skip(first).step_by(AT_ONCE) {
                 update(&workload, row).await?;
+                workload.finish_one();
             }
             anyhow::Ok(())
         }
     });
-    Result::<()>::from_iter(JoinSet::from_iter(clients).join_all().await)?;
-    Ok(started.elapsed())
+    let update_all = async || {
+        let started = Instant::now();
+        Result::<()>::from_iter(JoinSet::from_iter(clients).join_all().await)?;
+        Ok(started)
+    };
+    workload.measure(0, update_all).await
 }
 
 async fn update(Workload { pool, .. }: &Workload, row: i64) -> Result<()> {

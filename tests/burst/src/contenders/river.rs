@@ -15,7 +15,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::PREFETCHED;
-use crate::workload::{AT_ONCE, Workload};
+use crate::{
+    figures::Figures,
+    workload::{AT_ONCE, Workload},
+};
 
 #[derive(Clone, Debug, Deserialize, JobArgs, Serialize)]
 #[river(kind = "update")]
@@ -24,7 +27,7 @@ struct Update {
 }
 
 /// With `is_unique`, a job also completes in its own transaction.
-pub async fn run(workload: &Workload, is_unique: bool) -> Result<Duration> {
+pub async fn run(workload: &Workload, is_unique: bool) -> Result<Figures> {
     PostgresMigrator::new(workload.pool.clone()).migrate_up().await?;
     let (shared, permits) = (workload.clone(), Arc::new(Semaphore::new(AT_ONCE)));
     let mut workers = Workers::new();
@@ -55,10 +58,11 @@ pub async fn run(workload: &Workload, is_unique: bool) -> Result<Duration> {
         let unique = UniqueOpts::new().with_by_args(true).with_by_period(Duration::from_hours(24));
         options = options.with_unique(unique);
     }
-    let started = Instant::now();
-    client
-        .insert_many::<Update, _>(Workload::rows().map(|row| (Update { row }, options.clone())))
-        .await?;
-    workload.all_finished().await?;
-    Ok(started.elapsed())
+    let enqueue = async || {
+        let started = Instant::now();
+        let jobs = Workload::rows().map(|row| (Update { row }, options.clone()));
+        client.insert_many::<Update, _>(jobs).await?;
+        Ok(started)
+    };
+    workload.measure(0, enqueue).await
 }
