@@ -1,6 +1,10 @@
 //! How long a job pauses after its holder has crashed.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use fence_runtime::Work;
 use fence_tests::{conformance, jobs::job, parked::HOUR, stepper::within};
@@ -9,7 +13,7 @@ use tokio::sync::Notify;
 use crate::{
     clock::Settable,
     service::{Bill, DAY, LEASE, Service, lease},
-    world::{START, seconds},
+    world::START,
 };
 
 conformance! { on postgres, sqlite, mysql, mariadb:
@@ -55,12 +59,14 @@ async fn starts<D: Settable>(db: D, work: Work, is_continuous: bool) -> Vec<f64>
             service.wait(STEP).await;
             now += STEP.as_secs().cast_signed();
             let report = service.admin.lease(&lease()).await.unwrap().unwrap();
-            announced = report.jobs[0].next_retry.map(seconds).or(announced);
+            announced = report.jobs[0].next_retry.or(announced);
         }
         let attempts = "SELECT max(attempts) FROM fenced_job_work WHERE state = 'running'";
         let is_retry = is_continuous || service.db.int(attempts).await > 1;
         if let Some(time) = announced.take().filter(|_| is_retry) {
-            assert!(now - 600 < time && time <= now, "announced for {time}, started at {now}");
+            // With its jitter, the time can be less than a second after the previous step.
+            let start = UNIX_EPOCH + Duration::from_secs(now.cast_unsigned());
+            assert!(start - STEP < time && time <= start, "announced {time:?}, started {start:?}");
         }
         times.push((now - START) as f64 / 3600.0);
         crashed.push(replica);
