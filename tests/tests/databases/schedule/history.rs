@@ -45,9 +45,13 @@ async fn every_run_has_its_outcome<D: TestDb>(db: D) {
     assert_eq!((first.work_key.as_deref(), &*first.holder), (Some("März's \\"), "a"));
     assert!(entries.iter().all(|entry| entry.ended_at >= Some(entry.started_at)));
 
-    // Released in batches.
-    let runs = (0..20).map(|n| fence.run(failing::<D>(&format!("many:{n}"), Work::unnamed())));
-    futures_util::future::join_all(runs).await;
+    // Released in batches. On MariaDB, a new lease's row can be locked by its neighbor's acquire,
+    // which a run without `wait` gives only a second.
+    let many = |n| failing::<D>(&format!("many:{n}"), Work::unnamed()).wait(HOUR);
+    let runs = (0..20).map(|n| fence.run(many(n)));
+    for ended in futures_util::future::join_all(runs).await {
+        assert!(matches!(ended, Err(fence_runtime::RunError::Job(_))), "{ended:?}");
+    }
     await_rows(&db, "SELECT count(*) FROM fenced_job_history WHERE outcome = 'failed'", &["21"])
         .await;
 }
