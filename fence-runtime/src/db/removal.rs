@@ -11,7 +11,7 @@ use super::{
     protect::joined,
     statements,
 };
-use crate::base::text::quoted;
+use crate::base::{model::pauses::RULE, text::quoted};
 
 /// Replaces the name of fence's schema, and its dot, in the SQL of a view, routine or trigger.
 pub(super) const OWN_SCHEMA: &str = "fence_own_schema_";
@@ -134,7 +134,11 @@ impl Installation {
             });
         }
         for (table, kind) in CONTENTS.into_iter().filter(|(table, _)| exists(table)) {
-            let sql = format!("SELECT COUNT(*) AS total FROM {}", tables.name(table));
+            let mut sql = format!("SELECT COUNT(*) AS total FROM {}", tables.name(table));
+            if table == LEASES {
+                // Such a row is no lease. It stays when the pause of a job has ended.
+                sql += &format!(" WHERE lease_name NOT LIKE '{RULE}%'");
+            }
             for row in fetch(conn, &sql).await? {
                 found.contents.push((kind, row.count("total")?));
             }

@@ -110,6 +110,9 @@ async fn apply_steps<D: TestDb>(db: &D) -> Result<(), String> {
 async fn it_says_what_is_lost_and_removes_everything<D: TestDb>(db: D) {
     let before = own_schema(&db).await;
     run_service(&db).await;
+    // The row that an ended pause leaves is no lease.
+    fence(db.url(), "pause --all -m test", 0);
+    fence(db.url(), "resume --all -m test", 0);
     let installed = objects(&db).await;
     fence(db.url(), "uninstall", 4).has(&[
         "fencing tokens and pauses: 3",

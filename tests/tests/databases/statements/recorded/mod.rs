@@ -103,8 +103,9 @@ async fn compare<D: Tapped>(db: D, subject: &str, variants: &[Variant], scenario
         task::block_in_place(|| play_without_timers(scenario, &stage));
         transcript = stage.transcript.into_inner();
     }
-    // MySQL and MariaDB share the other files. On MariaDB, a scheduled job starts without a CALL.
-    let database = if subject == "schedules" { db.product() } else { D::NAME };
+    // MySQL and MariaDB share the other files. On MariaDB, a scheduled job starts without a CALL,
+    // and `uninstall` checks its rights in another way.
+    let database = if matches!(subject, "schedules" | "setup") { db.product() } else { D::NAME };
     let file = format!("tests/databases/statements/recorded/expected/{subject}.{database}.txt");
     assert_recorded(&file, transcript.text());
 }
