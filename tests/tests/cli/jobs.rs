@@ -12,6 +12,7 @@ use crate::support::fence;
 
 conformance! { on postgres, sqlite, mysql, mariadb:
     the_last_success_of_once_work_is_known_from_the_history,
+    the_last_success_of_a_continuous_job_is_not_called_none,
     an_invalid_tenant_has_no_next_run,
     the_status_of_finished_once_work_names_the_history,
 }
@@ -32,6 +33,15 @@ async fn the_last_success_of_once_work_is_known_from_the_history<D: TestDb>(db: 
     let shown = fence(db.url(), "jobs --job mail --json", 0).each("jobs", "last_success");
     assert_eq!(shown, fence(db.url(), "history item:3 --json", 0).each("entries", "ended_at"));
     fence(db.url(), "jobs --job mail --prefix item:2", 0).has(&["unknown"]);
+}
+
+async fn the_last_success_of_a_continuous_job_is_not_called_none<D: TestDb>(db: D) {
+    let replica = db.fence().await;
+    let consumer = || token_of("queue").work(Work::unnamed().name("consume"));
+    replica.scheduler().continuous(consumer).stepped().step().await;
+    replica.released().await;
+    assert_eq!(db.int("SELECT count(succeeded_at) FROM fenced_job_leases").await, 1);
+    fence(db.url(), "jobs --job consume", 0).has(&["unknown"]);
 }
 
 async fn an_invalid_tenant_has_no_next_run<D: TestDb>(db: D) {

@@ -10,7 +10,7 @@ use super::{
     status::NameFilter,
     unfinished::Filter,
 };
-use crate::{base::model::status_names::Health, db::Dialect};
+use crate::{base::model::status_names::Health, db::Dialect, work::plan::rows::CONTINUOUS};
 
 /// A part of a job's sums. Each query fills the columns that it knows.
 pub(crate) struct JobPart {
@@ -19,7 +19,7 @@ pub(crate) struct JobPart {
     /// With the number of leases that have it.
     pub(crate) health: Option<(Health, u64)>,
     pub(crate) schedules: u64,
-    /// Without the rows that only report an invalid job.
+    /// Without the rows of a continuous job, and those that only report an invalid job.
     pub(crate) valid_schedules: u64,
     pub(crate) retired: u64,
     pub(crate) disabled: u64,
@@ -97,7 +97,7 @@ pub(crate) fn parts(
         "s.job",
         &[
             ("schedules", "COUNT(*)"),
-            ("valid_schedules", "COUNT(s.schedule)"),
+            ("valid_schedules", &format!("COUNT(NULLIF(s.schedule, '{CONTINUOUS}'))")),
             (
                 "conflicts",
                 &format!("COUNT(CASE WHEN NOT {IS_RETIRED} AND {has_conflict} THEN 1 END)"),

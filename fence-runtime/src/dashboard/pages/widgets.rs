@@ -251,7 +251,8 @@ pub(super) fn job_problem(job: &JobStatus) -> Option<String> {
         (error, _) if job.cause.is_some() => {
             let error = error.as_deref().filter(|_| job.attempts > 0).map(explain);
             let error = error.map(|it| format!(". Attempt {}{limit} {it}", job.attempts));
-            Some(sentence(job.cause.as_ref()?) + &error.unwrap_or_default())
+            let given_up = job.given_up.as_ref().map(|key| format!(". Gave up on {}", name(key)));
+            Some(sentence(job.cause.as_ref()?) + &error.or(given_up).unwrap_or_default())
         }
         (Some(outcome), _) if job.attempts > 0 && outcome != "retired" => {
             Some(format!("Attempt {}{limit} {}", job.attempts, explain(outcome)))

@@ -19,6 +19,7 @@ conformance! { on postgres, sqlite, mysql, mariadb:
     a_button_appears_only_where_it_can_work,
     a_retry_of_a_period_from_an_absence_warns,
     another_jobs_work_does_not_hide_retire,
+    a_cause_does_not_hide_given_up_work,
     the_gauges_need_no_replica,
     failing_work_has_an_age_and_a_retry,
     a_paused_job_without_work_has_its_gauge,
@@ -50,6 +51,13 @@ async fn a_job_is_found_and_its_work_dismissed_as_it_was_shown<D: TestDb>(db: D)
     let after = dismiss.submit("").await;
     after.shows(200, &["Dismissed ", "<b>1</b>", "later"]).lacks("is down");
     post(&app, &job.links("Retire")[0], "").await.shows(200, &["retired on 2"]).lacks(">Retry<");
+}
+
+async fn a_cause_does_not_hide_given_up_work<D: TestDb>(db: D) {
+    let (_, app) = with_leases(&db, &["a"]).await;
+    add_overdue_job(&db, "a").await;
+    db.sql(fence_tests::rows::work("a", fence_tests::rows::DROPPED)).await;
+    get(&app, "/?lease=a").await.shows(200, &["Not started", ". Gave up on k"]);
 }
 
 async fn the_button_of_a_period_dismisses_only_that_period<D: TestDb>(db: D) {
