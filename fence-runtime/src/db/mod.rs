@@ -96,7 +96,7 @@ pub(crate) use session::{
 pub(crate) use setup::{Problems, Setup};
 pub(crate) use sql::{Link, Sql, hex, now};
 use sql::{TypedLink, has_raised, is_plain};
-pub(crate) use store::{blockers, done, generations, leases, receipts};
+pub(crate) use store::{blockers, claims, done, generations, leases, receipts};
 pub(crate) use tables::Tables;
 pub(crate) use transaction::{
     End, LeaseAfter, MAYBE_DEADLOCK, NESTED, NO_TRANSACTION, Opening, Transactions, idle_time,

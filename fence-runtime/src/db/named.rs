@@ -20,6 +20,8 @@ pub struct Statement {
     pub(crate) sql: &'static str,
     /// Those of the layer that has declared it, beside the ones of [`store::fragments`].
     pub(crate) fragments: fn() -> Fragments,
+    /// The name of its form for many leases, which PostgreSQL derives in `sets.rs`.
+    pub(crate) set_name: Option<&'static str>,
 }
 
 /// The parts that several statements share, each after its word in braces. An earlier one may
@@ -33,12 +35,19 @@ impl PartialEq for Statement {
 }
 
 /// Declares statements. A name must be unique among those that one database runs, which the test
-/// `layout` checks.
+/// `layout` checks. `=> NAME` follows a statement that has a form for a set.
 macro_rules! statements {
-    (with $fragments:path; $($(#[$doc:meta])* $vis:vis $name:ident = $sql:literal;)+) => {$(
+    (
+        with $fragments:path;
+        $($(#[$doc:meta])* $vis:vis $name:ident = $sql:literal $(=> $set:ident)?;)+
+    ) => {$(
         $(#[$doc])*
-        $vis const $name: $crate::db::Statement =
-            $crate::db::Statement { name: stringify!($name), sql: $sql, fragments: $fragments };
+        $vis const $name: $crate::db::Statement = $crate::db::Statement {
+            name: stringify!($name),
+            sql: $sql,
+            fragments: $fragments,
+            set_name: [$(stringify!($set))?].first().copied(),
+        };
     )+};
     ($($declarations:tt)+) => {
         $crate::db::statements!(with Vec::new; $($declarations)+);
@@ -66,6 +75,20 @@ impl Statement {
         known.entry(self.name).or_insert_with(|| self.parse(tables).into()).clone()
     }
 
+    /// The statement `name`, whose SQL `derive` makes from this one's at the first call.
+    #[cfg(feature = "postgres")]
+    pub(super) fn derived(
+        self,
+        name: &'static str,
+        tables: &Tables,
+        derive: impl FnOnce(&Template) -> String,
+    ) -> Self {
+        let source = self.template(tables);
+        let mut known = tables.templates.lock().unwrap_or_else(PoisonError::into_inner);
+        known.entry(name).or_insert_with(|| Template::new(name, &derive(&source)).into());
+        Self { name, set_name: None, ..self }
+    }
+
     /// The statement with its values written in. The comment names it in the server's logs.
     pub(crate) fn inline(self, tables: &Tables, values: &Values) -> String {
         let template = self.template(tables);
@@ -81,21 +104,7 @@ impl Statement {
             Some((word, rest)) => translate(word, tables) + rest,
             None => part.to_owned(),
         });
-        let sql: String = parts.collect();
-        let (mut text, mut parameters, mut distinct, mut from) = (vec![], vec![], vec![], 0);
-        for (at, _) in sql.match_indices('$') {
-            let rest = sql[at + 1..].chars();
-            let name: String = rest.take_while(|c| c.is_ascii_lowercase() || *c == '_').collect();
-            // A JSON path also starts with `$`.
-            if !name.is_empty() {
-                text.push(sql[from..at].to_owned());
-                from = at + 1 + name.len();
-                distinct.extend((!parameters.contains(&name)).then(|| name.clone()));
-                parameters.push(name);
-            }
-        }
-        text.push(sql[from..].to_owned());
-        Template { name: format!("fence_{}", self.name.to_lowercase()), text, parameters, distinct }
+        Template::new(self.name, &String::from_iter(parts))
     }
 }
 
@@ -113,6 +122,23 @@ fn translate(word: &str, tables: &Tables) -> String {
 }
 
 impl Template {
+    fn new(name: &str, sql: &str) -> Self {
+        let (mut text, mut parameters, mut distinct, mut from) = (vec![], vec![], vec![], 0);
+        for (at, _) in sql.match_indices('$') {
+            let rest = sql[at + 1..].chars();
+            let name: String = rest.take_while(|c| c.is_ascii_lowercase() || *c == '_').collect();
+            // A JSON path also starts with `$`.
+            if !name.is_empty() {
+                text.push(sql[from..at].to_owned());
+                from = at + 1 + name.len();
+                distinct.extend((!parameters.contains(&name)).then(|| name.clone()));
+                parameters.push(name);
+            }
+        }
+        text.push(sql[from..].to_owned());
+        Self { name: format!("fence_{}", name.to_lowercase()), text, parameters, distinct }
+    }
+
     pub(crate) fn with_literals(&self, tables: &Tables, values: &Values) -> String {
         self.fill(|name| tables.dialect.literal(&values[name]))
     }
@@ -168,6 +194,10 @@ impl List {
 
     pub(crate) fn has(&self, any_of: &[Statement]) -> bool {
         self.items.iter().any(|item| matches!(item, Item::Named(it, _) if any_of.contains(it)))
+    }
+
+    pub(super) fn has_set_form(&self) -> bool {
+        self.items.iter().all(|item| matches!(item, Item::Named(it, _) if it.set_name.is_some()))
     }
 
     /// One message with all values written in, for a connection that fence does not own.

@@ -36,7 +36,11 @@ pub(crate) use values;
 
 impl Values {
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(known, _)| *known == name)
+        self.entry(name).is_some()
+    }
+
+    pub(super) fn entry(&self, name: &str) -> Option<&(&'static str, Value)> {
+        self.0.iter().find(|(known, _)| *known == name)
     }
 
     /// These values, and those of the others that have another name.
@@ -55,7 +59,7 @@ impl Index<&str> for Values {
 
     fn index(&self, name: &str) -> &Value {
         // Both names are constants in the source, so no input can cause this panic.
-        &self.0.iter().find(|it| it.0 == name).unwrap_or_else(|| panic!("no value ${name}")).1
+        &self.entry(name).unwrap_or_else(|| panic!("no value ${name}")).1
     }
 }
 

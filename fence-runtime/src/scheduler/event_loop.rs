@@ -55,6 +55,8 @@ pub(super) enum Response<'a> {
     Listed(UserList<'a>, Result<List<'a>, String>),
     Polled(Result<Polled, Error>),
     Planned(Plans<'a>),
+    /// A batch may have waited long enough for further keys.
+    FillEnded,
     BatchAcquired(Vec<Candidate<'a>>, Result<BatchResponse<Holding>, Error>),
     Acquired(Box<Candidate<'a>>, Result<Holding, NotStarted>),
     /// The key has changed since it got its slot, so no acquire was sent.
@@ -205,7 +207,7 @@ impl<'a> EventLoop<'a> {
                 self.runs.push(rest);
                 self.ran(ran);
             }
-            Response::LingeringEnded => {}
+            Response::FillEnded | Response::LingeringEnded => {}
             Response::Amended { amendments, are_stored } => self.amended(amendments, &are_stored),
             Response::Cancelled { request_id } => self.cancelled(&request_id),
             Response::NamesReported => self.live_names.is_reporting = false,

@@ -2,6 +2,9 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep_until};
+
 use super::{
     core::{BATCH, Event, Key, Obstacle, Outcome},
     event_loop::{EventLoop, Response},
@@ -34,10 +37,14 @@ use crate::{
 const BATCHES_IN_FLIGHT: usize = 2;
 /// How long a plan may wait for a slot. After that it is made again.
 const PLAN_LIFETIME: Duration = Duration::from_secs(1);
+/// The longest time for which a key that has a slot waits for others to join its batch.
+const LONGEST_FILL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Batches<'a> {
     waiting: VecDeque<Planned<'a>>,
+    /// When the next batch stops filling, if it has begun to.
+    fills_until: Option<Instant>,
     in_flight: usize,
 }
 
@@ -64,12 +71,36 @@ impl<'a> EventLoop<'a> {
     }
 
     pub(super) fn send_batches(&mut self) {
-        while self.batches.in_flight < BATCHES_IN_FLIGHT && !self.batches.waiting.is_empty() {
+        while self.batches.in_flight < BATCHES_IN_FLIGHT
+            && !self.batches.waiting.is_empty()
+            && !self.lets_batch_fill()
+        {
             self.send_batch();
         }
     }
 
+    /// A larger batch costs less for each job. Waiting for it is free while further keys are ready
+    /// to join, and more jobs queue for a connection than the batch would add. Those may belong
+    /// to another scheduler, so at most a quarter of the slots waits.
+    fn lets_batch_fill(&mut self) -> bool {
+        let size = self.batches.waiting.len();
+        let queued = self.shared.connections.queued_by_jobs();
+        let wanted = BATCH.min(queued).min(self.core.concurrency() / 4);
+        let has_lone_key = self.batches.waiting.iter().any(|it| it.batched.is_none());
+        if size >= wanted || has_lone_key || !self.core.has_planned_key() {
+            return false;
+        }
+        let now = Instant::now();
+        let end = self.batches.fills_until.get_or_insert_with(|| {
+            let end = now + LONGEST_FILL;
+            self.queries.push(Box::pin(sleep_until(end).map(|()| Response::FillEnded)));
+            end
+        });
+        now < *end
+    }
+
     fn send_batch(&mut self) {
+        self.batches.fills_until = None;
         let mut candidates = Vec::new();
         let mut batch = Vec::new();
         while batch.len() < BATCH

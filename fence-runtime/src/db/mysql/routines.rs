@@ -43,7 +43,7 @@ const COMPLETE: Statement = named("COMPLETE");
 const LOG_SUCCESS: Statement = named("LOG_SUCCESS");
 
 const fn named(name: &'static str) -> Statement {
-    Statement { name, sql: "", fragments: Vec::new }
+    Statement { name, sql: "", fragments: Vec::new, set_name: None }
 }
 
 /// Its parameters are those of its statements, one statement after the other.

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 use std::time::Duration;
 
-use super::{Pg, citus};
+use super::{Pg, citus, sets};
 use crate::db::{
     Identity, Leases, Link, List, Renewals, Response, Statement, Tables, has_raised, hex,
     leases::{Acquire, READ_LEASE, read_pauses, renewals_in},
@@ -30,8 +30,7 @@ statements! {
                 $lease, $owner, $ttl * {microsecond}, $holder, $work, NULL, NULL)
             WHERE job_pause IS NULL OFFSET 0) a ON true";
 
-    /// It looks up the job's pause for each lease, which is under 4 % of a job's CPU time. One
-    /// lookup for each batch would need another statement, and batches in a burst average 2.3 jobs.
+    /// It looks up the job's pause for each lease, which is under 4 % of a job's CPU time.
     TAKE = "
         UPDATE {leases} SET owner_token = $owner, fence_token = fence_token + 1, holder = $holder,
             leased_until = {clock} + $ttl * {microsecond}, acquired_at = {clock},
@@ -40,7 +39,7 @@ statements! {
             SELECT lease_name FROM {leases} WHERE lease_name = $lease AND fence_token = $token
                 AND leased_until = 'epoch' AND paused IS NULL AND {job_pause} IS NULL
                 AND {now} BETWEEN $valid_from AND $valid_until
-            FOR UPDATE SKIP LOCKED)";
+            FOR UPDATE SKIP LOCKED)" => TAKE_SET;
 
     CHECK_GENERATION = "
         SELECT CASE WHEN count(*) = 0 THEN 'fence: the generation changed' END::int
@@ -125,6 +124,10 @@ statements! {
 impl Leases for Pg {
     fn take_lease(&self) -> Statement {
         TAKE
+    }
+
+    fn as_set(&self, tables: &Tables, lists: &[&List]) -> Option<List> {
+        sets::combine(tables, lists)
     }
 
     fn lock_own(&self) -> &'static [Statement] {

@@ -29,6 +29,7 @@ mod recorder;
 mod removal;
 mod routines;
 mod session;
+mod sets;
 mod setup;
 mod sql;
 mod transaction;

@@ -308,6 +308,7 @@ pub(super) fn text(value: &str) -> String {
 
 /// A hex escape is a byte in the database's encoding, so it serves only for ASCII.
 fn push_text(sql: &mut String, value: &str) {
+    let is_plain = |c: char| is_plain(c) || matches!(c, '{' | '}' | ',' | '"');
     if value.chars().all(is_plain) {
         return sql.extend(["'", value, "'"]);
     }

@@ -7,18 +7,15 @@ use std::time::Duration;
 
 use super::{blockers, generations};
 use crate::{
-    base::{
-        model::{
-            lease::{LeaseName, Settings},
-            pauses::{AFTER_RULES, Pauses, RULE, rule_of},
-            run_end::RunEnd,
-            work::WorkQuery,
-        },
-        order::Order,
+    base::model::{
+        lease::{LeaseName, Settings},
+        pauses::{AFTER_RULES, Pauses, RULE, rule_of},
+        run_end::RunEnd,
+        work::WorkQuery,
     },
     db::{
         AcquireResponse, Claim, Errors, Identity, LeaseRow, Link, List, Note, Renewals, Response,
-        Sql, Statement, Tables, Values, Wanted, has_raised, statements, values,
+        Sql, Statement, Tables, Values, has_raised, statements, values,
     },
 };
 
@@ -98,6 +95,12 @@ pub trait Leases: Sql + Errors {
     /// Precedes [`Self::take_lease`] for one job's leases, if that cannot read `{job_pause}`.
     fn before_take(&self) -> &'static [Statement] {
         &[]
+    }
+    /// The lists of different leases with a fixed number of statements, if that is faster. Each of
+    /// those has its `set_name`, and returns `changed_lease` for the rows that it has changed. It
+    /// may fail with a contention error where the lists would have waited for a lock.
+    fn as_set(&self, _tables: &Tables, _lists: &[&List]) -> Option<List> {
+        None
     }
     /// Takes the lock of a fenced transaction, also after the lease has expired. Fails if another
     /// run has acquired it. SQLite does not need it.
@@ -212,40 +215,6 @@ pub(crate) async fn acquire(
         done_at_us: response.int("done_at_us")?,
         start: claim.bookkeeping.read_start(&response)?,
     })))
-}
-
-/// Acquires released leases. For each lease that it gets, it returns the index and whether its work
-/// has started. The bookkeeping of each has one of the statements `starts`, whose row shows that.
-pub(crate) async fn take_all(
-    link: &mut Link<'_>,
-    wanted: &[Wanted],
-    holder: &str,
-    starts: &[Statement],
-) -> sqlx::Result<Vec<(usize, bool)>> {
-    let dialect = link.dialect();
-    let mut order: Vec<usize> = (0..wanted.len()).collect();
-    order.order_by_key(|&at| &wanted[at].claim.name);
-    let take = [dialect.take_lease()];
-    let mut last_job = None;
-    let list = List::from_iter(order.iter().map(|&at| {
-        let Wanted { claim, job, token, valid, ttl } = &wanted[at];
-        let values = values!(
-            lease: claim.name, owner: claim.owner, token: token, ttl: ttl, holder: holder,
-            rule: rule_of(job), valid_from: valid.start(), valid_until: valid.end(),
-        );
-        // On PostgreSQL, one statement that takes the lease and starts the work saved only 3 % of
-        // a job's CPU time, and would need a second copy of their SQL.
-        List::default()
-            .and_if(last_job.replace(job) != Some(job), dialect.before_take(), &values)
-            .and(&take, &values)
-            .then(claim.bookkeeping.after_take(claim, holder))
-    }));
-    let response = link.write(list.durable(true)).await?;
-    let results = order.into_iter().zip(response.of(&take));
-    let results = results.zip(response.of(starts));
-    let taken = results.filter(|((_, take), _)| take.changed > 0);
-    let taken = taken.map(|((at, _), start)| (at, start.changed > 0));
-    Ok(taken.collect())
 }
 
 pub(crate) enum Released {

@@ -1,11 +1,13 @@
 //! The SQL of the lease protocol that all databases share.
 //!
 //! A transaction locks a lease's generation before its row, and both before the rows of its
-//! [`Bookkeeping`](super::Bookkeeping). A batch takes its leases in name order.
+//! [`Bookkeeping`](super::Bookkeeping). A batch takes its leases in name order. As a set, it goes
+//! table by table instead, and therefore waits only briefly for a lock.
 
 use super::Fragments;
 
 pub(crate) mod blockers;
+pub(crate) mod claims;
 pub(crate) mod done;
 pub(crate) mod generations;
 pub(crate) mod leases;

@@ -22,7 +22,7 @@ use crate::{
             micros::micros,
         },
     },
-    db::{AcquireResponse, Claim, LeaseRow, Link, Statement, Wanted, WorkStart, leases::take_all},
+    db::{AcquireResponse, Claim, LeaseRow, Link, Statement, Wanted, WorkStart, claims::take_all},
     lease::state::shared::{CountedRun, FenceState},
 };
 

@@ -102,6 +102,11 @@ impl Core {
         self.called.serve(|_| true)
     }
 
+    /// Whether a planned key is waiting for a slot.
+    pub(crate) fn has_planned_key(&self) -> bool {
+        !self.planned.is_empty()
+    }
+
     /// The keys that woke before this local time, and whose lane has no free slot.
     pub(crate) fn waiting_for_slot(&self, before: i64) -> impl Iterator<Item = &Key> {
         let lanes = self.planned.iter().chain(self.ready.iter());

@@ -16,7 +16,7 @@ statements! {
         FROM {leases} l, {work} w
         WHERE l.lease_name = $lease AND l.owner_token = $owner
             AND w.lease_name = $lease AND w.work_key = $work_key
-            AND w.owner_token = $owner{or_skip}";
+            AND w.owner_token = $owner{or_skip}" => LOG_START_SET;
 
     pub(crate) LOG_SUCCESS = "
         UPDATE {history}

@@ -1,7 +1,7 @@
 //! The SQL of work.
 //!
 //! A transaction locks a lease's rows in this order: generation, lease, schedule, delay, work,
-//! history, steps. A batch takes its leases in name order.
+//! history, steps. A batch takes its leases in name order, unless it is a set.
 //!
 //! A write that depends on another table selects its key with a subquery. If that finds nothing,
 //! InnoDB locks nothing. With the same test as a further condition, MariaDB would wait for the row.

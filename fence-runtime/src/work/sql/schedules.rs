@@ -42,7 +42,8 @@ statements! {
     REGISTER = "
         INSERT{ignore} INTO {schedules} ({schedule_columns}) VALUES ({schedule_values}){or_skip}";
 
-    pub(crate) ADVANCE = "UPDATE {schedules} SET {advanced_columns} WHERE {is_planned_row}";
+    pub(crate) ADVANCE = "
+        UPDATE {schedules} SET {advanced_columns} WHERE {is_planned_row}" => ADVANCE_SET;
 
     /// Replaces `ADVANCE` for a first period, and after an edit, a rename, or a change of state.
     REVISE = "
@@ -55,7 +56,7 @@ statements! {
             early_from = $early_from, skipped_key = $skipped_key, registered_at = $registered_at,
             due_after = $due_after, retired_at = $retired_at, retired_name = $retired_name,
             resumed_at = $resumed_at, edited_at = $edited_at, newer_schedule = $newer_schedule
-        WHERE {is_planned_row}";
+        WHERE {is_planned_row}" => REVISE_SET;
 
     /// For a success that `ADVANCE` cannot learn of from the completion record of `last_key`, or
     /// that ends being overdue. A delayed job is on track for the periods whose delay has passed.

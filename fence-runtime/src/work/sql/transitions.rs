@@ -97,7 +97,8 @@ statements! {
     /// `ADD_WORK` and `START` in one statement.
     pub(crate) START_NEW = "
         INSERT INTO {work} ({work_columns}) SELECT {work_values} FROM (SELECT 1 AS one) one
-        WHERE {if_held} IS NOT NULL AND {if_saved} IS NOT NULL AND {is_not_done} AND {has_no_row}";
+        WHERE {if_held} IS NOT NULL AND {if_saved} IS NOT NULL AND {is_not_done} AND {has_no_row}"
+        => START_NEW_SET;
 
     pub(crate) START = "
         UPDATE {work} SET version = $new_version, updated_at = {now}, job = $job, state = $state,

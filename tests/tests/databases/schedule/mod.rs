@@ -4,6 +4,7 @@ mod calendar;
 mod clock;
 mod costs;
 mod edits;
+mod filling;
 mod history;
 #[cfg(feature = "servers")]
 mod locked_leases;
@@ -12,6 +13,8 @@ mod passes;
 mod races;
 mod requests;
 mod retries;
+#[cfg(feature = "servers")]
+pub mod sets;
 mod tenants;
 mod turns;
 #[cfg(feature = "servers")]

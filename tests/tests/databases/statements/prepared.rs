@@ -14,6 +14,7 @@ use fence_tests::{
 use sqlx::{Executor, Postgres, postgres::PgPoolOptions};
 
 use super::run_tenants;
+use crate::schedule::sets::run_next_period;
 
 conformance! { on postgres:
     a_hook_may_deallocate,
@@ -112,6 +113,10 @@ async fn plans_from_empty_tables_suit_large_ones(db: PostgresDb) {
         db.sql(format!("ALTER TABLE fenced_job_{table} SET (autovacuum_enabled = off)")).await;
         db.sql(format!("VACUUM ANALYZE fenced_job_{table}")).await;
     }
+    // The second period makes the plans of the statements for a set.
+    for _ in 0..3 {
+        run_next_period(&fence).await;
+    }
     run_tenants::<PostgresDb>(&fence, 0..24).await;
     let mut loader = db.connect("loader").await;
     PostgresDb::run(&mut loader, "SET track_counts = off").await.unwrap();
@@ -122,13 +127,19 @@ async fn plans_from_empty_tables_suit_large_ones(db: PostgresDb) {
             .unwrap();
     }
     run_tenants::<PostgresDb>(&fence, 24..48).await;
+    for _ in 0..2 {
+        run_next_period(&fence).await;
+    }
+    // Without the rows of the loader, and of skipped periods.
+    let runs = "SELECT count(*) FROM fenced_job_history WHERE job <> '' AND fence_token > 0";
+    let runs = PostgresDb::run(&mut loader, runs).await.unwrap().int();
 
     // A connection reports its statistics when it closes. The dropped scheduler's last query can
     // return its connection after a shutdown, so the shutdown is repeated.
     let reported = "SELECT n_tup_upd FROM pg_stat_user_tables WHERE relname = 'fenced_job_history'";
     eventually("the statistics are complete", async || {
         fence.shutdown(HOUR).await;
-        db.view().pids("a").await.is_empty() && db.int(reported).await == 96
+        db.view().pids("a").await.is_empty() && db.int(reported).await == runs
     })
     .await;
     // After a minute, the background sweep reads a page every 20 s. With these statistics, each

@@ -115,6 +115,11 @@ impl Budget {
         self.ledger().lent()
     }
 
+    /// How many requests are waiting for one.
+    pub(super) fn queued(&self) -> usize {
+        self.ledger().queued()
+    }
+
     /// Reports how many connections the pool has, idle or in use.
     pub(super) fn set_open(&self, open: usize) {
         self.ledger().set_open(open);

@@ -140,6 +140,11 @@ impl Connections {
         })
     }
 
+    /// How many reads and transactions of jobs are waiting for a connection.
+    pub(crate) fn queued_by_jobs(&self) -> usize {
+        self.job_budget.queued()
+    }
+
     pub(crate) fn dialect(&self) -> Dialect {
         self.connector.dialect()
     }

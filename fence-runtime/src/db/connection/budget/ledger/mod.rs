@@ -290,6 +290,10 @@ impl Ledger {
         self.loans.len()
     }
 
+    pub(crate) fn queued(&self) -> usize {
+        self.reads.len() + self.transactions.len()
+    }
+
     fn serve(&mut self) {
         while let Some(ticket) = self.next_in_turn() {
             self.grant(ticket);
