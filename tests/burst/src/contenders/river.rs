@@ -1,5 +1,5 @@
 //! `riverqueue`. It fetches many jobs at a time, and those share the permits to run. The time
-//! includes one bulk insert.
+//! includes the enqueue, which is one transaction with an INSERT for each job.
 
 use std::{
     sync::Arc,
