@@ -113,7 +113,7 @@ async fn plans_from_empty_tables_suit_large_ones(db: PostgresDb) {
         db.sql(format!("ALTER TABLE fenced_job_{table} SET (autovacuum_enabled = off)")).await;
         db.sql(format!("VACUUM ANALYZE fenced_job_{table}")).await;
     }
-    // The second period makes the plans of the statements for a set.
+    // The later periods are claimed as sets, so those statements are planned on small tables too.
     for _ in 0..3 {
         run_next_period(&fence).await;
     }
